@@ -21,7 +21,7 @@ def split_space(clerk: Clerk, space: SpaceSummary, on_slow_split: OnSlowSplit) -
             keep = key not in space.sharding.automatic
             _split_at(clerk, space.name, key, on_slow_split, keep=keep)
     except NotApplied as error:
-        # A smaller cluster may reach its limit of peers. Restore into fewer regions then.
+        # A smaller cluster may reach its limit of replicas. Restore into fewer regions then.
         if error.code is not ErrorCode.TOO_MANY_PEERS:
             raise
 

@@ -481,7 +481,7 @@ class PeerList(NamedTuple):
     """The response to PeersRequest."""
 
     request_id: Natural
-    rows: tuple[TraceRow, ...]  # the integer fields of each peer's `PeerReport`
+    rows: tuple[TraceRow, ...]  # the integer fields of each replica's `PeerReport`
 
 
 class ClientsRequest(NamedTuple):

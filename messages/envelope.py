@@ -121,7 +121,7 @@ def unpack_messages(envelope: Envelope) -> list[PeerMessage]:
         message = decode(data)
         if message.group == SYSTEM_REGION:
             is_matching = message.source == envelope.source and message.target == envelope.target
-        else:  # the peers of other regions have IDs of their own
+        else:  # the replicas of other regions have IDs of their own
             nodes = node_of(envelope.source), node_of(envelope.target)
             is_matching = (node_of(message.source), node_of(message.target)) == nodes
         if not is_matching:

@@ -1,4 +1,4 @@
-"""The error codes used by every layer, from a Raft peer to the client."""
+"""The error codes used by every layer, from Raft to the client."""
 
 from enum import IntEnum
 from typing import Self

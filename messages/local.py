@@ -116,7 +116,7 @@ class RoleChanged(NamedTuple):
     role: str
     leader_id: int  # 0 if no leader is known
     term: int
-    reason: str = ""  # empty if the peer only followed another leader
+    reason: str = ""  # empty if the replica only followed another leader
 
 
 class LogStatusRequest(NamedTuple):
@@ -353,7 +353,7 @@ class StateSwitched(NamedTuple):
     region: int
 
 
-# The lifecycle of a peer in a sharded space
+# The lifecycle of a replica in a sharded space
 
 
 class InitialState(NamedTuple):
@@ -373,7 +373,7 @@ class CreateState(NamedTuple):
 
     region: int
     peer: int
-    initial: InitialState | None  # None if the peer will receive a snapshot
+    initial: InitialState | None  # None if the replica will receive a snapshot
 
 
 class ChildCopy(NamedTuple):
@@ -411,7 +411,7 @@ class CopyProgress(NamedTuple):
     """Reports on a copy for a split or a merge, after each step and each flush of a parent."""
 
     region: int
-    children: tuple[int, ...]  # the IDs of the new peers
+    children: tuple[int, ...]  # the IDs of the new replicas
     percent: int  # 100 once every key has been visited, although some may have changed since
     is_behind: bool  # whether any flushed keys remain to be copied
     step_keys: int = 0  # what this step has copied
@@ -419,7 +419,7 @@ class CopyProgress(NamedTuple):
 
 
 class StateCreated(NamedTuple):
-    """The StateWriter has durably created a new peer's state, so the peer can start."""
+    """The StateWriter has durably created a new replica's state, so the replica can start."""
 
     region: int
     peer: int
@@ -470,7 +470,7 @@ class StartPeer(NamedTuple):
 
 
 class StopPeer(NamedTuple):
-    """Stop a peer if it is running. The response is `PeerStopped`."""
+    """Stop a replica if it is running. The response is `PeerStopped`."""
 
     region: int
     peer: int
@@ -491,7 +491,7 @@ class DesiredPeers(NamedTuple):
     voters: tuple[int, ...]
     leaving: tuple[int, ...]
     preferred_leader: int  # the ID of the node that should lead
-    is_recovering: bool = False  # this peer must become the only voter, without a quorum
+    is_recovering: bool = False  # this replica must become the only voter, without a quorum
 
 
 ToStateWriter = (

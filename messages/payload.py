@@ -83,9 +83,10 @@ Voters = tuple[tuple[int, bool], ...]
 """Each voter's server ID, and whether the leader found it healthy."""
 
 PeerFlags = tuple[tuple[int, int], ...]
-"""`(peer ID, flags)` for the peers of the sharded spaces, according to the nodes' latest reports.
+"""`(replica ID, flags)` for the replicas of sharded spaces, from the nodes' latest reports.
 
-The flags are VOTES and DAMAGED, as in a `PeerReport`. A peer on a node that is down is not listed.
+The flags are VOTES and DAMAGED, as in a `PeerReport`. A replica on a node that is down is not
+listed.
 """
 
 

@@ -1,8 +1,8 @@
 """The catalog of regions, and the reports that nodes send about their replicas.
 
 A sharded keyspace is divided into *regions*. Each region is a Raft group that holds one key range,
-and has a replica (a *peer*) on each of a few nodes (*stores*). The catalog lists all regions, and
-is kept in the cluster's main Raft group, the *system region*.
+and has a replica on each of a few nodes (*stores*). The catalog lists all regions, and is kept in
+the cluster's main Raft group, the *system region*.
 
 A region's key range never changes. A split closes the region to writes (*seals* it), and replaces
 it with two new regions, its *children*. A merge replaces two *parents* with one child.
@@ -26,7 +26,7 @@ SEPARATOR_BYTES_MAX = 16
 REPLICAS_MAX = 9
 
 STORE_PEERS_MAX = 256
-"""The maximum number of peers per store. Each reserves address space for an LMDB environment."""
+"""The maximum number of replicas per store. Each reserves address space for an LMDB environment."""
 
 REGION_DATABASE = 0
 """The number of the database that holds a region's keys."""
@@ -41,7 +41,7 @@ RECIPE_MARK = re.compile(rb"//(?:lock|semaphore|queue|job|history)/")
 class RegionState(IntEnum):
     """The lifecycle state of a region. The numbers are part of the log and wire formats."""
 
-    PENDING = 0  # it has no peers yet, or its parents are not known to be sealed
+    PENDING = 0  # it has no replicas yet, or its parents are not known to be sealed
     ACTIVE = 1
     SPLITTING = 2  # it still serves, while its stores copy its keys for a split or a merge
     SEALING = 3  # its leader has been told to seal it, which cannot be undone
@@ -145,7 +145,7 @@ class RegionPeer(NamedTuple):
 
     @property
     def node(self) -> int:
-        """The ID of the node that holds the peer."""
+        """The ID of the node that holds the replica."""
         return node_of(self.id)
 
 
@@ -183,19 +183,19 @@ class RegionRecord(NamedTuple):
     children: tuple[int, ...] = ()
     revision_offset: int = 0  # its first revision is its parents' highest one plus this
     operator_generation: int = 0  # the generation after the last manual move or transfer
-    is_recovering: bool = False  # it lost its quorum, and its only peer must carry on alone
+    is_recovering: bool = False  # it lost its quorum, and its only replica must carry on alone
     boundary: Boundary = Boundary.CHOSEN  # at its start
     merge_lag: Lag | None = None  # set if it is a parent in a merge
     is_closing: bool = False  # it is SPLITTING, and must finish its transactions and start no more
 
     @property
     def desired_peers(self) -> list[RegionPeer]:
-        """The peers that are not being removed."""
+        """The replicas that are not being removed."""
         return [peer for peer in self.peers if not peer.is_leaving]
 
     @property
     def retainable_peers(self) -> list[RegionPeer]:
-        """The leaving peers that could stay, because their nodes have no newer peer."""
+        """The leaving replicas that could stay, because their nodes have no newer replica."""
         return [
             peer
             for peer in self.peers
@@ -216,7 +216,7 @@ class RegionCatalog(NamedTuple):
     spaces: Mapping[bytes, ShardedSpace] = {}
     regions: Mapping[int, RegionRecord] = {}
     last_region: int = 0
-    last_serial: int = 0  # the last number that was used for a peer ID
+    last_serial: int = 0  # the last number that was used for a replica ID
     next_revision: int = 1  # the first revision of the next sharded space
     version: int = 0  # increases with every change
     first_stores: tuple[int, ...] = ()  # the cluster's members when the first region was placed
@@ -250,7 +250,7 @@ class RegionCatalog(NamedTuple):
         return any(each in self.regions for one in self.partners(record) for each in one.parents)
 
     def nodes(self) -> set[int]:
-        """Return the IDs of the nodes that hold at least one peer."""
+        """Return the IDs of the nodes that hold at least one replica."""
         return {peer.node for record in self.regions.values() for peer in record.peers}
 
 
@@ -309,8 +309,8 @@ WAITING, DRAINED, DIVIDES_LOAD = 1 << 8, 1 << 9, 1 << 10
 GAINING, NO_ROOM, WATCHED, COPYING = 1 << 11, 1 << 12, 1 << 13, 1 << 14
 """The flags of a `PeerReport`.
 
-PREPARED means that the peer has copied its keys to the children. HOT means that its load has been
-too high for a while. INDIVISIBLE means that it should split, but holds only one shard key.
+PREPARED means that the replica has copied its keys to the children. HOT means that its load has
+been too high for a while. INDIVISIBLE means that it should split, but holds only one shard key.
 SCANNED means that it is sealed, and a scan or a backup is still reading its history. WAITING means
 that a transaction has long been waiting for another region. DRAINED means that the region has no
 transactions, and will accept none until its record changes. DIVIDES_LOAD means that `split_key`
@@ -339,7 +339,7 @@ class PeerReport(NamedTuple):
     keys: Natural = 0
     load: Natural = 0  # operations per second
     progress: Natural = 0  # the percentage that is done, if it is COPYING
-    removed: tuple[Natural, ...] = ()  # the catalog's peers that its Raft group has removed
+    removed: tuple[Natural, ...] = ()  # the catalog's replicas that its Raft group has removed
     split_key: _Key = b""  # where to split it, if it leads a region that may be too large or busy
     revision: Natural = 0
     clock_ms: Natural = 0  # the replicated clock; current only on the leader

@@ -19,7 +19,7 @@ Writes pause during a transfer, so the wait doubles after each attempt, up to th
 
 
 class CatalogSteering:
-    """Decides when one peer campaigns, changes its group's members or hands over its leadership.
+    """Decides when one replica campaigns, changes its group's members or hands over its leadership.
 
     Args:
         raft: The region's Raft core.
@@ -48,13 +48,13 @@ class CatalogSteering:
         self._member_tracker.expect(desired.voters)
 
     def avoid(self, slower_nodes: Container[int]) -> None:
-        """Keep the leadership away from these nodes, unless this peer is leaving."""
+        """Keep the leadership away from these nodes, unless this replica is leaving."""
         self._slower_nodes = slower_nodes
 
     def campaign_early(self) -> None:
         """Start an election now, and retry on every tick for one election timeout.
 
-        The other peers of a new region may not be running yet when the first attempt is made.
+        The other replicas of a new region may not be running yet when the first attempt is made.
         """
         self._campaigns_until = self._raft.clock + self._raft.config.election_ticks_min
         core.campaign(self._raft)

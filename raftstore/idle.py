@@ -28,9 +28,9 @@ gets an occasional request awake, and their timers would cost more than the requ
 """
 
 BACKOFF_TIMEOUTS, SLOWDOWN_MAX = 2, 6
-"""The election backoff for peers that have no leader.
+"""The election backoff for replicas that have no leader.
 
-Such a peer's timers slow down further every BACKOFF_TIMEOUTS election timeouts, until they are
+Such a replica's timers slow down further every BACKOFF_TIMEOUTS election timeouts, until they are
 SLOWDOWN_MAX times slower. Otherwise the futile elections of hundreds of regions could overload a
 store, until even regions that have a quorum could not finish an election.
 """
@@ -91,7 +91,7 @@ class IdleRegions:
         }
 
     def forget(self, region: int) -> None:
-        """Stop tracking a peer that has been removed from the store."""
+        """Stop tracking a replica that has been removed from the store."""
         self.awake.pop(region, None)
         self._suspended.pop(region, None)
         self._last_input.pop(region, None)
@@ -232,7 +232,7 @@ class IdleRegions:
 
 
 def _slowdown(peer: Peer) -> int:
-    """Return how many times slower the timers of a peer without a leader run."""
+    """Return how many times slower the timers of a replica without a leader run."""
     raft = peer.raft
     step = BACKOFF_TIMEOUTS * raft.config.election_ticks_max
     backoff = min(1 + peer.member_tracker.leaderless_ticks // step, SLOWDOWN_MAX)

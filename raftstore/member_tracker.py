@@ -1,4 +1,4 @@
-"""Decides whose Raft messages a peer accepts, and notices followers that have fallen silent."""
+"""Decides whose Raft messages a replica accepts, and notices followers that have fallen silent."""
 
 from ..messages.peer import NOBODY
 from ..raft import timeouts

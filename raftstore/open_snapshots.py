@@ -19,7 +19,7 @@ class _Transfer:
 
 
 class OpenSnapshots:
-    """The snapshots that one peer is sending.
+    """The snapshots that one replica is sending.
 
     Attributes:
         transfers: Their transfers, by follower.

@@ -122,7 +122,7 @@ class Peer:
         tick_ms: The length of a tick. It is used only in log messages.
 
     Attributes:
-        log_id: The ID under which the LogWriter stores this peer's log.
+        log_id: The ID under which the LogWriter stores this replica's log.
     """
 
     def __init__(self, raft: Raft, tick_ms: int) -> None:
@@ -229,7 +229,7 @@ class Peer:
             core.step(self.raft, message)
 
     def _is_early_handover(self, message: TimeoutNow) -> bool:
-        """Return whether a removed leader hands over before this peer has applied the removal.
+        """Return whether a removed leader hands over before this replica has applied the removal.
 
         Raft would ignore the message, and writes would pause for an election timeout.
         """
@@ -327,8 +327,9 @@ class Peer:
         if output.to_peers and self._server_may_be_alone:
             output.to_peers[:] = [each for each in output.to_peers if not isinstance(each, Message)]
         if self.raft.applying_index < self.raft.commit_index and self._is_joining_region:
-            # Storing entries is much faster than applying them. If this peer acknowledged them now,
-            # it could be asked to lead long before it can serve. The leader will probe it again.
+            # Storing entries is much faster than applying them. If this replica acknowledged them
+            # now, it could be asked to lead long before it can serve. The leader will probe it
+            # again.
             output.to_peers[:] = [
                 each for each in output.to_peers if type(each) is not AppendEntriesReply
             ]

@@ -20,10 +20,10 @@ BugReporter = Callable[[str, Exception], None]
 
 
 class Reporter:
-    """Observes the peers of a store, without changing them.
+    """Observes the replicas of a store, without changing them.
 
     Args:
-        peers: The store's peers, by region.
+        peers: The store's replicas, by region.
         clock_ns: Returns monotonic nanoseconds.
         report_bug: Is told about each contained exception. Without it, they are raised.
 
@@ -54,7 +54,7 @@ class Reporter:
             return ()
 
     def view(self, request: RaftViewRequest) -> RaftView:
-        """Describe a peer for the web page, and keep tracing it for a while."""
+        """Describe a replica for the web page, and keep tracing it for a while."""
         self.is_watched = True
         try:
             if peer := self._peers.get(request.region):
@@ -66,7 +66,7 @@ class Reporter:
         return RaftView(request.request_id, self._clock_us(), (), (), (), ())
 
     def on_tick(self) -> list[Peer]:
-        """Sample the election timers of the peers that a page is showing, and return those."""
+        """Sample the election timers of the replicas that a page is showing, and return those."""
         watched = []
         try:
             for region, trace in list(self._traces.items()):

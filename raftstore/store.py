@@ -96,7 +96,7 @@ class StoreTurn(NamedTuple):
 
 
 class Store:
-    """The Raft replicas (peers) on one node, and the state that they share.
+    """The Raft replicas on one node, and the state that they share.
 
     Args:
         rafts: The Raft core of each region that the node holds, including the system region.
@@ -126,7 +126,7 @@ class Store:
         self._ticks = 0
         self._turn_ticks = 0  # since the last turn
         self._sleep_ticks = 0  # how many the node was last told that it could sleep through
-        self._active = dict(self.peers)  # the peers that have had input since the last turn
+        self._active = dict(self.peers)  # the replicas that have had input since the last turn
         self._elections_due: set[int] = set()  # regions whose next tick starts an election
         self._unknown_region_messages = 0
         self._is_superseded = False
@@ -463,21 +463,21 @@ class Store:
 
 
 class PeerLogs:
-    """Deletes the Raft logs of this node's stopped replicas (peers) of sharded regions.
+    """Deletes the Raft logs of this node's stopped replicas of sharded regions.
 
     The log writer accepts only one write per log at a time, and a deletion is a write. This class
     therefore tracks the writes in flight, and delays a deletion until its log has none.
 
     Attributes:
-        stopping: The `StopPeer` requests of the peers whose logs await deletion, by peer ID.
+        stopping: The `StopPeer` requests of the replicas whose logs await deletion, by replica ID.
     """
 
     def __init__(self) -> None:
         self.stopping: dict[int, StopPeer] = {}
-        self._writing: set[int] = set()  # the peers that have a write in flight
+        self._writing: set[int] = set()  # the replicas that have a write in flight
 
     def delete(self, request: StopPeer) -> None:
-        """Schedule the deletion of a stopped peer's log."""
+        """Schedule the deletion of a stopped replica's log."""
         self.stopping[request.peer] = request
 
     def take_deletions(self) -> list[WriteLog]:

@@ -118,7 +118,7 @@ class MemberTimes:
 
 
 class MessageTrace:
-    """Records the messages that one peer sends and receives.
+    """Records the messages that one replica sends and receives.
 
     Votes and role changes are rare, and always recorded. Other messages are recorded only while a
     dashboard is open, and appends and heartbeats are sampled. The sender and the receiver sample
@@ -126,7 +126,7 @@ class MessageTrace:
 
     Args:
         clock: Returns monotonic microseconds. It is called only for recorded messages.
-        region: The peer's region.
+        region: The replica's region.
 
     Attributes:
         is_watched: Whether a dashboard has asked for the trace recently.
@@ -168,7 +168,7 @@ class MessageTrace:
                 self._sampled.append(self._row(direction, message))
 
     def on_role_changed(self, raft: Raft) -> None:
-        """Record the peer's new role, leader and term."""
+        """Record the replica's new role, leader and term."""
         state = ROLES.index(raft.role.value), raft.current_term, raft.leader_id, raft.voted_for
         indexes = raft.commit_index, raft.log.last_index
         self._rare.append((self._time(), ROLE_CHANGED, *state, *indexes))

@@ -5,7 +5,7 @@ member.key   the node's secret key, from which this directory's ID (its incarnat
 address      where the node last ran (host/markers/last_address.py)
 log/         the LMDB environment of the Raft log, shared by all regions (storage/log.py)
 state/       the LMDB environment of the system region's state (storage/state.py)
-regions/     the states of the peers in sharded spaces (storage/peers.py)
+regions/     the states of the replicas in sharded spaces (storage/peers.py)
 
 storage/damage.py describes the files that are added when the log or the state is damaged.
 """

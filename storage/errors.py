@@ -13,7 +13,7 @@ LOG, STATE = "log", "state"
 """The two parts of a node's data. Each is an LMDB environment in the directory of that name."""
 
 REGIONS = "regions"
-"""The directory that holds an LMDB environment for each of a node's peers in sharded spaces."""
+"""The directory that holds an LMDB environment for each of a node's replicas in sharded spaces."""
 
 
 class StorageUnusable(Exception):

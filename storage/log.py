@@ -1,7 +1,8 @@
 """The Raft log on disk: the hard state and entries of all regions in one LMDB environment.
 
 Each log has an ID, which this module calls its region: 0 for the system region, and otherwise the
-ID of the peer. If a region moves away from a node and back, its new peer therefore gets a new log.
+ID of the replica. If a region moves away from a node and back, its new replica therefore gets a new
+log.
 
 An entry's key is its region and index, each as 8 big-endian bytes. Its value is the term, kind and
 payload, followed by a CRC-32 of key and value, which detects both flipped bits and misplaced pages.

@@ -1,11 +1,11 @@
-"""Stores the state machine of each region replica (peer) in its own LMDB environment.
+"""Stores the state machine of each region replica in its own LMDB environment.
 
-    regions/REGION-PEER/           a peer's state
+    regions/REGION-PEER/           a replica's state
     regions/REGION-PEER.damaged/   the same, after it was found damaged
 
-A peer's state is created before its Raft log. A state without a log therefore belongs to a peer
-that never voted, and is deleted at startup. A peer that has a log but no state has lost its data,
-and is treated as damaged.
+A replica's state is created before its Raft log. A state without a log therefore belongs to a
+replica that never voted, and is deleted at startup. A replica that has a log but no state has lost
+its data, and is treated as damaged.
 """
 
 import re
@@ -36,7 +36,7 @@ _NAME = re.compile(r"(\d+)-(\d+)(\.damaged)?")
 
 
 class StoredPeer(NamedTuple):
-    """A region replica (peer) that was found on this node's disk at startup."""
+    """A region replica that was found on this node's disk at startup."""
 
     region: int  # 0 if only its log is left
     peer: int
@@ -74,7 +74,7 @@ def _remove(path: Path) -> None:
 
 
 class PeerDirectory:
-    """Opens, creates and deletes the key-value store of each region replica (peer) on a node.
+    """Opens, creates and deletes the key-value store of each region replica on a node.
 
     Only the StateWriter's thread creates and deletes stores. The KVServer's thread calls `get` once
     it is told that a store exists, and stops using the store before it requests the deletion.
@@ -89,7 +89,7 @@ class PeerDirectory:
         self._path = node / REGIONS
         self._identity = identity
         self._reserve_bytes = reserve_bytes
-        self._open: dict[int, StateStore] = {}  # by peer
+        self._open: dict[int, StateStore] = {}  # by replica
 
     @property
     def is_full(self) -> bool:
@@ -103,7 +103,7 @@ class PeerDirectory:
     def load(
         self, log: LogStore, logs: dict[int, LoadedLog], log_event: Callable[..., None]
     ) -> list[StoredPeer]:
-        """Open and return the peers that have a Raft log in `logs`. Delete states without a log."""
+        """Open and return the replicas with a Raft log in `logs`. Delete states without a log."""
         peers = {peer: StoredPeer(0, peer, None) for peer in logs if peer != SYSTEM_REGION}
         for region, peer, is_damaged in self.listing():
             if peer not in peers:
@@ -121,21 +121,21 @@ class PeerDirectory:
         return list(peers.values())
 
     def listing(self) -> list[tuple[int, int, bool]]:
-        """Return `(region ID, peer ID, is damaged)` for each peer directory on disk."""
+        """Return `(region ID, replica ID, is damaged)` for each replica directory on disk."""
         names = sorted(path.name for path in self._path.glob("*"))
         matches = filter(None, map(_NAME.fullmatch, names))
         return [(int(match[1]), int(match[2]), bool(match[3])) for match in matches]
 
     def path(self, region: int, peer: int) -> Path:
-        """Return the directory of a peer's state."""
+        """Return the directory of a replica's state."""
         return self._path / f"{region}-{peer}"
 
     def get(self, peer: int) -> StateStore:
-        """Return the state store of a peer, which must already be open."""
+        """Return the state store of a replica, which must already be open."""
         return self._open[peer]
 
     def is_open(self, peer: int) -> bool:
-        """Return whether the peer's state exists and is open."""
+        """Return whether the replica's state exists and is open."""
         return peer in self._open
 
     def create(self, region: int, peer: int) -> StateStore:

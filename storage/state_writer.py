@@ -153,7 +153,7 @@ class StateWriter(Generic[StateT]):
         self._copies: dict[int, StateCopy[StateT]] = {}  # by the first parent's region
         self._copy_share_at = 0.0  # from then on, another step stays within COPY_SHARE
         self._chunk_since_copy = False  # whether a snapshot has advanced since the last step
-        self._held_creations: dict[int, CreateState] = {}  # by peer; they wait for disk space
+        self._held_creations: dict[int, CreateState] = {}  # by replica; they wait for disk space
         self._damaged: set[int] = set()  # damaged regions that the KVServer has yet to stop
         self._open_reader = open_reader
         self._open_stager = open_stager

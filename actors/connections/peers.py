@@ -338,8 +338,8 @@ class PeerTransport:
         return unpack_messages(envelope)
 
     def _drop_region_messages(self, messages: list[PeerMessage]) -> list[PeerMessage]:
-        # A peer's ID does not contain its node's incarnation, so its region cannot tell it from an
-        # impostor with the same node ID. The system region checks its senders itself.
+        # A replica's ID does not contain its node's incarnation, so its region cannot tell it from
+        # an impostor with the same node ID. The system region checks its senders itself.
         kept = [message for message in messages if message.group == SYSTEM_REGION]
         if len(kept) < len(messages):
             self.refused["region message is from a non-member"] += 1

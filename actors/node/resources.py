@@ -52,7 +52,7 @@ def _disk_bytes(data: Path) -> int:
         for file in os.scandir(folder):
             with suppress(FileNotFoundError):  # deleted since it was listed
                 used += file.stat().st_blocks * BLOCK_BYTES
-    # Measure only each peer's data.mdb: a node has hundreds of peers, and other files are tiny.
+    # Measure only each replica's data.mdb: a node has hundreds, and other files are tiny.
     with suppress(FileNotFoundError), os.scandir(data / "regions") as peers:
         for peer in peers:
             with suppress(FileNotFoundError, NotADirectoryError):

@@ -186,7 +186,7 @@ def read_peers(
 
 
 def peer_reports(nodes: set[int]) -> ClientProcedure[dict[int, PeerReport]]:
-    """Fetch the status of every region replica (peer) held on `nodes`, keyed by peer ID."""
+    """Fetch the status of every region replica held on `nodes`, keyed by replica ID."""
     members = (yield from known_members()) if nodes else []
     endpoints = [each.client for each in members if each.node in nodes and each.client]
     responses = yield from ask_all(endpoints, wire.PeersRequest, None)

@@ -37,9 +37,9 @@ def recovery_obstacle(
         return f"region {region.id} does not need recovery: {reason}"
     left = survivors(region)
     ancestor = None if left else surviving_ancestor(regions, region)
-    # Two returning peers could elect a leader, and accept writes that the new region never sees.
+    # Two returning replicas could elect a leader, and accept writes that the new region never sees.
     sources = [region, *descendants(regions, region.id)]
-    if not (left or ancestor):  # an ancestor's peer could return with the last copy of the keys
+    if not (left or ancestor):  # an ancestor's replica could return with the last copy of the keys
         sources += _recoverable_ancestors(regions, region)
     silent = {peer.node for each in sources for peer in each.peers} - {*running, *removed}
     if names := [name(each) for each in sorted(silent)]:
@@ -68,15 +68,15 @@ def recovery_obstacle(
 
 
 def needs_recovery(regions: Sequence[RegionInfo], region: RegionInfo) -> bool:
-    """Return whether a region's keys stay unavailable with the peers that are running."""
+    """Return whether a region's keys stay unavailable with the replicas that are running."""
     if region.is_serving:
         return not (region.leader or has_quorum(region))
-    # A node creates its child peers only after applying the Seal entry, which may need a quorum.
+    # A node creates its child replicas only after applying the Seal entry, which may need a quorum.
     children = _find(regions, region.children)
     waiting_nodes = {peer.node for each in children for peer in each.peers if peer.state == "down"}
     if waiting_nodes.isdisjoint(survivors(region)):
         return True
-    # The catalog drops a sealed region's lost peers, but its Raft group still counts their votes.
+    # The catalog drops a sealed region's lost replicas, but its Raft group counts their votes.
     was_recovered = len(region.children) == 1 and not region.is_merged
     voters = 1 if was_recovered else max(len(region.peers), region.replicas)
     return not region.leader and 2 * sum(peer.votes for peer in region.peers) <= voters
@@ -96,7 +96,7 @@ def surviving_ancestor(regions: Sequence[RegionInfo], region: RegionInfo) -> Reg
 
 def survivors(region: RegionInfo) -> list[int]:
     """Return the IDs of the nodes that have a running, non-empty replica of the region."""
-    oldest = {peer.node: peer for peer in reversed(region.peers)}  # recovery uses the oldest peer
+    oldest = {peer.node: peer for peer in reversed(region.peers)}  # recovery uses the oldest one
     return sorted(node for node, peer in oldest.items() if is_running(peer) and peer.applied_index)
 
 

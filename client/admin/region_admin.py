@@ -102,7 +102,7 @@ def split(
     command = SplitRegion(name, encode_key(key), is_automatic=int(not keep))
     change = _Change("the split", timeout, lambda each: holds_key(each, name, command.key))
     is_new = False
-    while True:  # a split is abandoned if a peer fails before the region is sealed
+    while True:  # a split is abandoned if a replica fails before the region is sealed
         is_new |= yield from change.request(Request(command))
         spaces = (yield from call(list_regions(name))).spaces
         if not spaces:
@@ -149,7 +149,7 @@ def move(
         if record is None:
             raise OutcomeUnknown(f"region {region} no longer exists; see `kvorum region list`")
         nodes = {peer.node for peer in record.peers}
-        # As long as any peer is leaving, even a cancelled move may still finish.
+        # As long as any replica is leaving, even a cancelled move may still finish.
         if command.source not in nodes or not any(peer.is_leaving for peer in record.peers):
             break
         yield from change.pause()

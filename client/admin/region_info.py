@@ -61,7 +61,7 @@ class RegionInfo(NamedTuple):
         leader: The ID of the node that leads it, or 0 if no responding node does.
         preferred_leader: The ID of the node that should lead it.
         peers: Its replicas.
-        replicas: How many peers it should have, if the cluster has that many nodes.
+        replicas: How many replicas it should have, if the cluster has that many nodes.
         size: The bytes of its current keys and values.
         keys: The number of its keys.
         load: The operations per second that it serves.
@@ -107,7 +107,7 @@ class RegionInfo(NamedTuple):
 
     @property
     def is_settled(self) -> bool:
-        """Whether the region is active, has a leader, and has only running voters as peers."""
+        """Whether the region is active, has a leader, and has only running voters as replicas."""
         are_voters = all(peer.state == "voter" for peer in self.peers)
         return self.state == "active" and self.leader != 0 and are_voters
 
@@ -137,14 +137,14 @@ def holds_key(region: RegionInfo, space: bytes, key: bytes) -> bool:
 
 
 def is_running(peer: PeerInfo) -> bool:
-    """Return whether a peer takes part in its Raft group."""
+    """Return whether a replica takes part in its Raft group."""
     return peer.state not in ("down", "damaged")
 
 
 def quorum(peers: Iterable[PeerInfo]) -> int:
-    """Return how many of a region's peers a write needs.
+    """Return how many of a region's replicas a write needs.
 
-    A peer that is down is assumed to be a voter, because its role cannot be queried.
+    A replica that is down is assumed to be a voter, because its role cannot be queried.
     """
     return sum(peer.votes or not is_running(peer) for peer in peers) // 2 + 1
 
@@ -152,7 +152,7 @@ def quorum(peers: Iterable[PeerInfo]) -> int:
 def has_quorum(region: RegionInfo, among: Collection[int] | None = None) -> bool:
     """Return whether a majority of a region's voters is running.
 
-    If `among` is given, only peers on those nodes count as running.
+    If `among` is given, only replicas on those nodes count as running.
     """
     running = sum(peer.votes and (among is None or peer.node in among) for peer in region.peers)
     return running >= quorum(region.peers)

@@ -20,7 +20,7 @@ class Discard(NamedTuple):
     """The end of a region's log, which a recovery leaves out of its copy."""
 
     region: int
-    log_id: int  # the peer's ID, or 0 for the system region
+    log_id: int  # the replica's ID, or 0 for the system region
     indexes: range
 
     def truncate(self, copy: LogStore) -> None:

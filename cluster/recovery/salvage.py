@@ -35,7 +35,7 @@ class RegionPlan(NamedTuple):
             needs a second replica on the node, which already holds as many as it may.
         lost: The other regions. They stay in the cluster's list of regions, so that their keys are
             reported as unavailable instead of missing.
-        peers: The `(region ID, peer ID)` of each replica to copy.
+        peers: The `(region ID, replica ID)` of each replica to copy.
         commands: The commands that the new cluster must apply to start recovering the regions.
     """
 
@@ -58,7 +58,7 @@ def intact_peers(directory: NodeDirectory, catalog: RegionCatalog) -> set[int]:
             check_state(identity, states.path(region, peer))  # it will be the only replica
             state = states.open(region, peer)
             base = load_region(log, state, peer, logs[peer]).base
-            if load_machine(StateMachine, state, base).shard:  # a new peer may still be empty
+            if load_machine(StateMachine, state, base).shard:  # a new replica may still be empty
                 intact.add(peer)
     return intact
 
@@ -69,7 +69,7 @@ def plan_regions(catalog: RegionCatalog, node: int, intact: Container[int]) -> R
     `intact` holds the replica IDs of the undamaged replicas on that node.
     """
     plan = RegionPlan([], [], [], [], [])
-    # The copy will be a new store. Any server ID that no peer is bound to can stand in for it.
+    # The copy will be a new store. Any server ID that no replica is bound to can stand in for it.
     editor = CatalogEditor(catalog, Membership((_unused_store(catalog, node),)))
 
     def own_peer(record: RegionRecord) -> int:

@@ -122,7 +122,7 @@ class RegionMap(NamedTuple):
         return info
 
     def held_by(self, node: int) -> list[RegionInfo]:
-        """Return the regions, in any state, that have a peer on a node."""
+        """Return the regions, in any state, that have a replica on a node."""
         return [each for each in self.regions if any(peer.node == node for peer in each.peers)]
 
     def waits(self, region: RegionInfo) -> list[ReportedWait]:
@@ -359,7 +359,7 @@ def wait_for_regions(
 
 
 def _membership(region: RegionInfo) -> Hashable:
-    """Return the states of a region's peers, and how far those that do not vote have caught up."""
+    """Return the states of a region's replicas, and how far the non-voters have caught up."""
     # A voter's index does not count as progress, because any write advances it.
     peers = tuple((peer.node, peer.state) if peer.votes else peer for peer in region.peers)
     return region.id, peers

@@ -104,7 +104,7 @@ REDIRECTS_MAX = 4
 ROUTE_CHECK_S = 1.0
 """How long a client tries servers without a result before it checks that the region still serves.
 
-Normally a region's peers report that it has been split, but they may all be down.
+Normally a region's replicas report that it has been split, but they may all be down.
 """
 
 

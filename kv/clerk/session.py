@@ -173,7 +173,8 @@ class RegionSession:
     def on_region_sealed(self, *, keep_reads: bool) -> list[Completion]:
         """Fail calls with REGION_SEALED, so that they are sent to the region's children.
 
-        The writes of an open session keep waiting, because only a peer knows if they were executed.
+        The writes of an open session keep waiting, because only a replica knows if they were
+        executed.
         """
         self._fail_writes_without_session()
         self._completed += self.watches.fail_all(ErrorCode.REGION_SEALED)

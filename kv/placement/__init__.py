@@ -18,14 +18,14 @@ On the system region's leader:
 controller.py      observes, and then runs the four policies in order of priority
 observer.py        builds the read-only view in view.py, and owns every timer
 change_policy.py   continues the moves, splits, merges and deletions that have begun
-repair_policy.py   places new regions, and replaces failed peers
+repair_policy.py   places new regions, and replaces failed replicas
 size_policy.py     starts splits and merges, with the limits in sizing.py
-balance_policy.py  spreads leaders and peers, with the algorithms in balance.py
+balance_policy.py  spreads leaders and replicas, with the algorithms in balance.py
 capacity.py        tracks what each node can still take on during one run, and what must wait
 monitor.py         describes the regions and the decisions, for the metrics and the log
 exposure.py        counts the zones and hosts whose loss would stop a region
 
 There, and in clients:
 
-health.py          defines a region's leader, size and health, given its peers' reports
+health.py          defines a region's leader, size and health, given its replicas' reports
 """

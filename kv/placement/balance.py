@@ -9,9 +9,9 @@ from itertools import combinations
 from typing import NamedTuple
 
 GAIN_MIN = 1.5
-"""A peer is moved only if the two stores' sizes differ by more than this multiple of its size.
+"""A replica is moved only if the two stores' sizes differ by more than this multiple of its size.
 
-With a value above 1, every move reduces the imbalance, so peers never move back and forth.
+With a value above 1, every move reduces the imbalance, so replicas never move back and forth.
 """
 
 TOLERANCE = 0.05
@@ -37,7 +37,7 @@ class StoreLoad(NamedTuple):
 
     node: int
     location: Location
-    size: int  # the total bytes of its peers
+    size: int  # the total bytes of its replicas
     peers: int
     free_bytes: int
 
@@ -52,7 +52,7 @@ class Placed(NamedTuple):
 
 
 class Move(NamedTuple):
-    """A move of a region's peer, or of its leadership, from node `source` to node `target`."""
+    """A move of a region's replica, or of its leadership, from node `source` to node `target`."""
 
     region: int
     source: int

@@ -1,4 +1,4 @@
-"""Spreads the leaders and the peers of healthy regions. balance.py finds the best move."""
+"""Spreads the leaders and the replicas of healthy regions. balance.py finds the best move."""
 
 from collections.abc import Container, Iterable, Mapping
 
@@ -20,7 +20,7 @@ from .view import ObservedRegion, View
 def rebalance(
     view: View, merging: Container[int], capacity: Capacity, copies_max: int
 ) -> list[Command]:
-    """Even out the leaders, or else move one peer. The regions in `merging` are left alone."""
+    """Even out the leaders, or else move one replica. The regions in `merging` are left alone."""
     if not view.settings.balance or view.awaits_reports:
         return []
     movable = [

@@ -9,14 +9,14 @@ from ...messages.regions import NO_ROOM, STORE_PEERS_MAX, VOTES, RegionState
 from .view import ObservedRegion, View
 
 SPLIT_PEERS_MAX = STORE_PEERS_MAX * 3 // 4
-"""Automatic splits stop at this many peers on a store, which leaves room for repairs."""
+"""Automatic splits stop at this many replicas on a store, which leaves room for repairs."""
 
 
 class Capacity:
     """The stores' load and copies, including those that the current run has decided on.
 
-    A *copy* is a split, a merge, or a new peer that is receiving its snapshot. A new peer is a
-    *repair* unless it takes the place of a healthy one. All other copies are optional.
+    A *copy* is a split, a merge, or a new replica that is receiving its snapshot. A new replica is
+    a *repair* unless it takes the place of a healthy one. All other copies are optional.
 
     Attributes:
         stores: Like `View.stores`.
@@ -76,14 +76,14 @@ class Capacity:
         self._copies.update(nodes)
 
     def add_peer(self, region: ObservedRegion, node: int) -> None:
-        """Count a new peer toward a node's load and copies."""
+        """Count a new replica toward a node's load and copies."""
         store = self.stores[node]
         size = store.size + self._settings.weight(region.size)
         self.stores[node] = store._replace(size=size, peers=store.peers + 1)
         self.add_copy([node])
 
     def mark_as_repair(self, region: ObservedRegion, node: int) -> None:
-        """Give a region's new peer on `node` precedence over optional copies."""
+        """Give a region's new replica on `node` precedence over optional copies."""
         assert region.leader is not None
         self._incoming_repairs[node] += 1
         # A repair whose target is down or lacks room must not stop the moves that could make room.

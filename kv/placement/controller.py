@@ -54,7 +54,7 @@ def make_plan(view: View) -> Plan:
     optional = size_policy.merge(view, pairs, capacity, copies_max=CHANGES_PER_STORE_MAX)
     optional += size_policy.split(view, untouched, capacity, copies_max=CHANGES_PER_STORE_MAX)
 
-    # 3. If there is nothing else to start, balance. A peer moves only while no repair is
+    # 3. If there is nothing else to start, balance. A replica moves only while no repair is
     #    running, and only to a store without copies.
     merging = {region.id for pair in pairs for region in pair}
     if not required and not optional:

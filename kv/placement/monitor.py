@@ -1,4 +1,4 @@
-"""Describes the regions: metrics, the controller's log, and the health of their peers.
+"""Describes the regions: metrics, the controller's log, and the health of their replicas.
 
 Nothing here affects the controller's decisions.
 """
@@ -49,7 +49,7 @@ Change = tuple[int | None, str, str | None]
 
 
 def store_gauges(reports: Sequence[PeerReport]) -> CounterList:
-    """Return one store's region gauges, such as its peer and leader counts, from its reports."""
+    """Return one store's region gauges, such as its replica and leader counts, from its reports."""
     serving = [each for each in reports if not each.flags & (SEALED | DAMAGED)]
     led = [each for each in serving if each.flags & LEADS]
     return (
@@ -64,7 +64,7 @@ def store_gauges(reports: Sequence[PeerReport]) -> CounterList:
 
 
 class ClusterReports:
-    """Derives metrics, log messages and the health of peers from the nodes' status reports.
+    """Derives metrics, log messages and the health of replicas from the nodes' status reports.
 
     Nodes that have not reported recently are treated as down, and their reports are ignored.
     """
@@ -87,7 +87,7 @@ class ClusterReports:
         return len(self._up.intersection(self._cluster.servers))
 
     def voters(self) -> Iterator[Voters]:
-        """Yield the voters of each serving region. A peer that is down is assumed to be one."""
+        """Yield the voters of each serving region. A replica that is down is assumed to be one."""
         catalog = self._cluster.catalog
         for record in catalog.regions.values():
             if record.state not in SERVING:
@@ -131,7 +131,7 @@ class ClusterReports:
         return tuple((node, len(regions)) for node, regions in self._plan.without_room.items())
 
     def repairs_without_room(self) -> int:
-        """Count the regions that need another peer, which only a lack of disk space prevents."""
+        """Count the regions that need another replica, which only a lack of disk space prevents."""
         catalog = self._cluster.catalog
         free_bytes = {node_of(store): each.free_bytes for store, each in self._reports.up.items()}
         nodes = free_bytes.keys() - set(self._cluster.draining)
@@ -148,7 +148,7 @@ class ClusterReports:
         return count
 
     def peer_flags(self) -> PeerFlags:
-        """Return the health of each peer, for the quorum check of a membership change."""
+        """Return the health of each replica, for the quorum check of a membership change."""
         reports = self._reports.by_peer
         return tuple((peer, each.flags & (VOTES | DAMAGED)) for peer, each in reports.items())
 
@@ -243,7 +243,7 @@ class ClusterReports:
         return f"move its replica from node {source} to node {target}", reason
 
     def _goal(self, command: MovePeer, record: RegionRecord) -> str:
-        """Return what the move of a healthy peer achieves."""
+        """Return what the move of a healthy replica achieves."""
         if record.id in self._plan.merging:
             return "prepares a merge"
         before = {peer.node for peer in record.peers}

@@ -58,7 +58,7 @@ class RecentReports:
 
     Attributes:
         up: The status of each store that has reported recently.
-        by_peer: The reports in those statuses, by peer ID.
+        by_peer: The reports in those statuses, by replica ID.
     """
 
     def __init__(
@@ -230,7 +230,7 @@ def _observe_region(
 
     removed = {peer for report in health.reports.values() for peer in report.removed}
     if record.is_recovering:
-        removed.clear()  # a recovery may start from a removed peer
+        removed.clear()  # a recovery may start from a removed replica
     return ObservedRegion(
         record,
         tuple(map(observe_peer, record.peers)),

@@ -1,16 +1,16 @@
-"""Creates, copies and deletes this node's region replicas (peers) to match the catalog.
+"""Creates, copies and deletes this node's region replicas to match the catalog.
 
-The catalog is the replicated list of regions and the nodes that hold them. A peer is in one of
+The catalog is the replicated list of regions and the nodes that hold them. A replica is in one of
 these phases:
 
     CREATING   its data is being created: empty, or copied from the regions that it replaces
     RUNNING    it takes part in its Raft group
-    STOPPING   its Raft server is being stopped, and its log deleted unless the peer is damaged
-    DELETING   its data is being deleted, or set aside if the peer is damaged
+    STOPPING   its Raft server is being stopped, and its log deleted unless the replica is damaged
+    DELETING   its data is being deleted, or set aside if the replica is damaged
     DAMAGED    its data is corrupt, so it never runs again and waits to be replaced
 
-A node has at most one peer of each region, not counting DAMAGED ones. A node that is removed from
-the cluster stops all its peers, but keeps their data.
+A node has at most one replica of each region, not counting DAMAGED ones. A node that is removed
+from the cluster stops all its replicas, but keeps their data.
 """
 
 import sys
@@ -72,11 +72,11 @@ def _no_state(peer: int) -> DurableState:
 class StoreSetup(NamedTuple):
     """What a server needs to hold the regions of sharded spaces."""
 
-    open_state: Callable[[int], DurableState] = _no_state  # by peer, after StateCreated
+    open_state: Callable[[int], DurableState] = _no_state  # by replica, after StateCreated
     free_bytes: Callable[[], int] = int
     log_event: Callable[..., None] = lambda *_, **__: None
     settings: PlacementSettings = PlacementSettings()
-    damaged: Mapping[int, int] = {}  # peer ID -> region ID (0 if unknown), for unloadable peers
+    damaged: Mapping[int, int] = {}  # replica ID -> region ID (0 if unknown), for unloadable ones
     damage_errors: tuple[type[Exception], ...] = (StateMismatch,)
     machine_factory: Callable[[int], MachineFactory] = lambda _: StateMachine  # by region
     hash_check_ms: int = CHECK_INTERVAL_MS
@@ -97,9 +97,9 @@ class Phase(Enum):
 
 
 class Split(Enum):
-    """How far a running peer has got with copying its keys for its region's children.
+    """How far a running replica has got with copying its keys for its region's children.
 
-    In a merge, the first parent's peer tracks the copy of both.
+    In a merge, the first parent's replica tracks the copy of both.
     """
 
     NONE = auto()
@@ -111,7 +111,7 @@ class Split(Enum):
 class _LocalPeer:
     region: int
     phase: Phase
-    parents: tuple[int, ...] = ()  # the peers from which it is being copied
+    parents: tuple[int, ...] = ()  # the replicas from which it is being copied
     is_kept: bool = False  # its log and its damaged state stay on disk after it stops
     desired: DesiredPeers | None = None  # as last sent to Raft
     copy: tuple[ChildCopy, ...] = ()  # as last sent to the StateWriter
@@ -133,8 +133,8 @@ class LocalPeers:
     Attributes:
         meters: The size and load of each running region.
         is_report_due: Whether a replica's state has changed, so that a report is due at once.
-        created: The number of peers that have been created since the node started.
-        deleted: The number of peers that have been deleted since then.
+        created: The number of replicas that have been created since the node started.
+        deleted: The number of replicas that have been deleted since then.
     """
 
     def __init__(
@@ -158,8 +158,8 @@ class LocalPeers:
         self._peers = {
             peer: _LocalPeer(region, Phase.DAMAGED) for peer, region in setup.damaged.items()
         }
-        self._splitting: dict[int, RegionRecord] = {}  # by peer; includes regions being dropped
-        self._seen: RegionCatalog | None = None  # None if the peers must be compared again
+        self._splitting: dict[int, RegionRecord] = {}  # by replica; includes regions being dropped
+        self._seen: RegionCatalog | None = None  # None if the replicas must be compared again
         self._now_ms = 0
         self._is_store_removed = False
 
@@ -167,7 +167,7 @@ class LocalPeers:
         return len(self._peers)
 
     def run(self, setup: RegionSetup) -> None:
-        """Start serving client requests for a region whose local Raft peer has started."""
+        """Start serving client requests for a region whose local `Peer` has started."""
         region = self._regions[setup.id] = Region(setup, self._services)
         self._peers[setup.server_id] = _LocalPeer(setup.id, Phase.RUNNING)
         self.meters[setup.id] = PeerMeter(
@@ -195,14 +195,14 @@ class LocalPeers:
         return [self._split(catalog, *each) for each in list(self._splitting.items())]
 
     def free_bytes(self) -> int:
-        """Return the disk space for new peers, or 0 if a split would exceed `peers_max`."""
+        """Return the disk space for new replicas, or 0 if a split would exceed `peers_max`."""
         return self._setup.free_bytes() if self._has_room_for_split() else 0
 
     def _has_room_for_split(self) -> bool:
         return len(self._peers) + 2 <= self._setup.peers_max
 
     def reports(self, catalog: RegionCatalog) -> list[PeerReport]:
-        """Return a status report for each peer that is running or damaged."""
+        """Return a status report for each replica that is running or damaged."""
         reports = []
         free_bytes = self.free_bytes()
         for peer, local in list(self._peers.items()):

@@ -57,7 +57,7 @@ sooner. CHANGING_DIVISOR applies while one of the store's regions is being split
 
 
 class Placement:
-    """Manages one node's region replicas (peers), and reports their status to the controller.
+    """Manages one node's region replicas, and reports their status to the controller.
 
     The controller decides when to split regions and move replicas. It runs inside this class, on
     the node that leads the system region (the cluster's main Raft group).
@@ -96,7 +96,7 @@ class Placement:
         self._decided_ms = self._reported_ms = self._confirm_at_ms = -self._interval_ms
         self._reported_to = 0
         self._reports: list[PeerReport] = []
-        self._is_changing = False  # a local peer's region is being moved or split
+        self._is_changing = False  # a local replica's region is being moved or split
         self._requested_ms: int | None = None  # when the pending ReadIndex check was sent
         self._read_index: int | None = None  # the index that the pending check has returned
         self._confirmed_ms: int | None = None
@@ -115,7 +115,7 @@ class Placement:
         return bool(machine.catalog.regions.spaces or self.peers or machine.transactions.decisions)
 
     def reports(self) -> list[PeerReport]:
-        """Return the latest status report of each peer on this store."""
+        """Return the latest status report of each replica on this store."""
         return self._reports if self.peers else []
 
     def counters(self) -> CounterList:
@@ -186,7 +186,7 @@ class Placement:
         if region <= catalog.last_region and not (record and (record.peers or not record.children)):
             return ErrorCode.REGION_GONE, ""
         nodes = [peer.node for peer in record.peers if peer.node != node] if record else []
-        # The preferred leader may be down, so the hints rotate. Any peer knows the real leader.
+        # The preferred leader may be down, so the hints rotate. Any replica knows the real leader.
         hint = nodes[self._now_ms % len(nodes)] if nodes else 0
         return ErrorCode.REGION_NOT_FOUND, self._system_replica.endpoints.get(hint, "")
 
@@ -252,7 +252,7 @@ class Placement:
                 if region.machine.pinned.on_ended(ended):
                     region.request_turn()
         if self._confirmed_ms is None:
-            # The peers already serve, so operators must see them even without a system quorum.
+            # The replicas already serve, so operators must see them even without a system quorum.
             if self.peers.is_report_due or now_ms - self._reported_ms >= self._interval_ms:
                 self._reported_ms, self.peers.is_report_due = now_ms, False
                 with self._containment.around("placement"):
@@ -345,7 +345,7 @@ class Placement:
         self._system.propose_internal([encode(command) for command in commands])
 
     def _peer_flags(self) -> PeerFlags:
-        # A new leader has no reports yet, so it considers every peer unhealthy for a moment.
+        # A new leader has no reports yet, so it considers every replica unhealthy for a moment.
         controller = self._controller or Controller(self._setup.settings)
         return ClusterReports(controller, self._cluster(), self._now_ms).peer_flags()
 

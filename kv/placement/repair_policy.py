@@ -1,4 +1,4 @@
-"""Gives each region the peers that it should have: its first ones, and their replacements."""
+"""Gives each region the replicas that it should have: its first ones, and their replacements."""
 
 from collections.abc import Collection
 
@@ -16,14 +16,14 @@ from .view import DOWN_REPORTS, ObservedPeer, ObservedRegion, View
 def repair(
     view: View, region: ObservedRegion, capacity: Capacity, repairs_max: int
 ) -> list[Command]:
-    """Return the commands that place a region, or that replace its failed peers or leader."""
+    """Return the commands that place a region, or that replace its failed replicas or leader."""
     if region.id in view.unplaced_for_ms:
         return _place(view, region, capacity)
     if region.state is RegionState.ACTIVE:
         return _repair_group(view, region, capacity, repairs_max)
     if region.state is not RegionState.SEALED:
         _note_wait(view, region, capacity, Wait.SPLIT_OR_MERGE_RUNNING)
-        return []  # the peers of a split or a merge cannot change
+        return []  # the replicas of a split or a merge cannot change
     if any(peer.is_gone for peer in region.peers):
         return [DropPeer(region.id, peer.id) for peer in region.peers if peer.is_gone]
     if region.id in view.stranded_for_ms:
@@ -54,7 +54,7 @@ def _best_node(
     others: Collection[int],
     occupied: Collection[int] = (),
 ) -> int | Wait:
-    """Choose the node for a new peer, given the nodes of the `others` that the region will have.
+    """Choose the node for a new replica, given the nodes of the `others` that the region will have.
 
     Returns the reason instead if no node can take it.
     """
@@ -82,11 +82,11 @@ def _place(view: View, region: ObservedRegion, capacity: Capacity) -> list[Comma
             break
         capacity.add_peer(region, node)
         nodes.append(node)
-    # Without a peer to spare, a store that died after its last report would cost the quorum.
+    # Without a replica to spare, a store that died after its last report would cost the quorum.
     if len(nodes) < replicas:
         unplaced_ms = view.unplaced_for_ms[region.id]
         nodes = [node for node in nodes if view.report_age_ms[node] < unplaced_ms]
-    # With fewer peers, the region would acknowledge writes that a minority of stores can lose.
+    # With fewer replicas, the region would acknowledge writes that a minority of stores can lose.
     if 2 * len(nodes) > replicas:
         leaders = view.leader_counts(view.serving())
         return [PlaceRegion(region.id, tuple(sorted(nodes, key=leaders.__getitem__)))]
@@ -96,13 +96,13 @@ def _place(view: View, region: ObservedRegion, capacity: Capacity) -> list[Comma
 def _repair_group(
     view: View, region: ObservedRegion, capacity: Capacity, repairs_max: int
 ) -> list[Command]:
-    """Replace, add or remove one peer. Otherwise, replace a preferred leader that is down."""
+    """Replace, add or remove one replica. Otherwise, replace a preferred leader that is down."""
     if region.leader is None or view.awaits_reports:
         reason = Wait.REPORTS_MISSING if view.awaits_reports else Wait.NO_LEADER
         _note_wait(view, region, capacity, reason)
         return []
     desired = region.desired_peers
-    # Lost peers come first, then those that may be learners, which hold up all other changes.
+    # Lost replicas come first, then those that may be learners, which hold up all other changes.
     failed = min(
         (peer for peer in desired if peer.must_leave),
         key=lambda peer: (not peer.is_gone, peer.has(VOTES), -peer.id),
@@ -129,7 +129,7 @@ def _replace_peer(
     capacity: Capacity,
     repairs_max: int,
 ) -> Command | Wait | None:
-    """Return a command that replaces `failed` or adds a missing peer, or else why that must wait.
+    """Return a command that replaces `failed` or adds a missing replica, or why that must wait.
 
     Returns None if the region needs neither.
     """
@@ -140,7 +140,7 @@ def _replace_peer(
         if failed is None:
             return None if all(peer.is_up for peer in desired) else Wait.NOT_TIMED_OUT
         return MovePeer(region.id, generation, failed.node, 0) if others else Wait.NO_SPARE_NODE
-    # A store runs one peer per region, so a node can replace only a peer whose data is gone.
+    # A store runs one replica per region, so a node can replace only a replica whose data is gone.
     occupied = {peer.node for peer in region.peers if not peer.is_gone}
     target = _best_node(view, region, capacity, others, occupied)
     if isinstance(target, Wait):
@@ -156,7 +156,7 @@ def _replace_peer(
 def _unblock_move(view: View, region: ObservedRegion, failed: ObservedPeer) -> Command | None:
     """Return a command that ends a move's wait for `failed`, which no store can replace.
 
-    A move finishes only once all new peers have caught up, which `failed` may never do.
+    A move finishes only once all new replicas have caught up, which `failed` may never do.
     """
     if failed.has(VOTES):
         return None
@@ -167,7 +167,7 @@ def _unblock_move(view: View, region: ObservedRegion, failed: ObservedPeer) -> C
         is_usable = not peer.is_gone and (peer.node in view.stores or is_draining_voter)
         if peer.id in retainable and is_usable:
             return CancelMove(record.id, record.generation, peer.node, failed.node)
-    # The replacement of a lost peer cannot be cancelled, so it proceeds without `failed`.
+    # The replacement of a lost replica cannot be cancelled, so it proceeds without `failed`.
     is_replacing = any(peer.is_leaving and peer.node in view.stores for peer in region.peers)
     is_down = not failed.is_up or failed.is_gone
     may_be_learner = failed.id not in record.initial_peers
@@ -177,14 +177,14 @@ def _unblock_move(view: View, region: ObservedRegion, failed: ObservedPeer) -> C
 
 
 def _abandon(view: View, region: ObservedRegion) -> list[Command]:
-    """Drop the peers that a sealed region cannot replace or update, for lack of a quorum."""
+    """Drop the replicas that a sealed region cannot replace or update, for lack of a quorum."""
     # This may be only an election. Also, the reports that show the children's data may be from
-    # stores that died with the leader, so a peer could be the last copy of the keys.
+    # stores that died with the leader, so a replica could be the last copy of the keys.
     if view.stranded_for_ms[region.id] < DOWN_REPORTS * view.settings.report_ms:
         return []
     commands: list[Command] = []
     for peer in region.peers:
-        # An unsealed peer may never be sealed, which blocks its children.
+        # An unsealed replica may never be sealed, which blocks its children.
         is_unsealed = peer.flags is not None and not peer.has(SEALED)
         if is_unsealed or peer.must_leave:
             commands.append(DropPeer(region.id, peer.id))

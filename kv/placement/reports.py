@@ -43,7 +43,7 @@ KEYS_PER_REUSE_MS = 50
 
 
 class PeerMeter:
-    """Measures one peer's size and load, and chooses a split key if it is too large or too busy."""
+    """Measures one replica's size and load, and chooses a split key if it is too large or busy."""
 
     def __init__(self, region: Region, peer: int, settings: PlacementSettings, now_ms: int) -> None:
         self._samples: deque[Operation] = deque(maxlen=SAMPLES)
@@ -64,7 +64,7 @@ class PeerMeter:
         self._samples += operations[:: 1 + len(operations) // SAMPLES_PER_REQUEST]
 
     def report(self, record: RegionRecord | None, now_ms: int) -> PeerReport:
-        """Return the peer's status report. `record` is its region's entry in the local catalog."""
+        """Return the replica's status report. `record` is its region in the local catalog."""
         region, machine = self._region, self._region.machine
         if now_ms - self._measured_at_ms >= self._settings.report_ms:
             self._measure_load(now_ms)

@@ -10,12 +10,12 @@ class PlacementSettings(NamedTuple):
 
     region_bytes_max: int | Literal["auto"] = "auto"  # see sizing.py
     region_load_max: int = LOAD_MAX_DEFAULT  # operations per second; 0 disables splitting by load
-    store_timeout_ms: int = 600_000  # the peers of a store that is silent this long are replaced
+    store_timeout_ms: int = 600_000  # the replicas of a store that is silent this long are replaced
     balance: bool = True
     merge_idle_ms: int = 120_000  # how long a reason to merge must last; 0 disables merges
     report_ms: int = 1_000  # all other intervals are multiples of this one
     operator_hold_ms: int = 600_000  # how long balancing skips a region after a manual move
-    peer_overhead_bytes: int = 2**20  # added to each peer's size, so that empty ones spread too
+    peer_overhead_bytes: int = 2**20  # added to each replica's size, so that empty ones spread too
     early_split_bytes: int = 32 * 2**20  # the lowest that an automatic size limit gets
 
     @property
@@ -24,5 +24,5 @@ class PlacementSettings(NamedTuple):
         return self.region_load_max or LOAD_MAX_DEFAULT
 
     def weight(self, region_size: int) -> int:
-        """Return how much one peer of a region adds to its store's size."""
+        """Return how much one replica of a region adds to its store's size."""
         return region_size + self.peer_overhead_bytes

@@ -16,7 +16,7 @@ from .sizing import REGIONS_PER_NODE_MAX, SpaceShape
 from .view import ObservedRegion, View
 
 SEALED_PEERS_MAX = 16
-"""Beyond SPLIT_PEERS_MAX, merges pause while a store has this many sealed peers."""
+"""Beyond SPLIT_PEERS_MAX, merges pause while a store has this many sealed replicas."""
 
 Pair = tuple[ObservedRegion, ObservedRegion]
 
@@ -222,7 +222,7 @@ def _merge_step(view: View, pair: Pair, capacity: Capacity, copies_max: int) -> 
 
 
 def _can_hold_merged_peer(view: View, capacity: Capacity, node: int) -> bool:
-    # A merge adds a peer until its parents are dropped, but a crowded store needs it most.
+    # A merge adds a replica until its parents are dropped, but a crowded store needs it most.
     sealed = sum(peer.node == node for region in view.sealed() for peer in region.peers)
     peers_max = STORE_PEERS_MAX if sealed < SEALED_PEERS_MAX else SPLIT_PEERS_MAX
     return capacity.stores[node].peers < peers_max

@@ -24,7 +24,7 @@ from .settings import PlacementSettings
 from .sizing import SpaceShape
 
 DOWN_REPORTS = 4
-"""A store counts as down after this many missed reports, and gets no new peers or leaders."""
+"""A store counts as down after this many missed reports, and gets no new replicas or leaders."""
 
 DISK_FACTOR = 2
 """A region is assumed to take this multiple of the size of its keys and values on disk."""
@@ -59,7 +59,7 @@ class Cluster(NamedTuple):
 
 
 class ObservedPeer(NamedTuple):
-    """A peer in the catalog, and what is known about it and its store."""
+    """A replica in the catalog, and what is known about it and its store."""
 
     id: int
     node: int
@@ -71,19 +71,19 @@ class ObservedPeer(NamedTuple):
     must_leave: bool = False  # it is gone, or its store has timed out or is being removed
 
     def has(self, flag: int) -> bool:
-        """Return whether the peer has recently reported a flag."""
+        """Return whether the replica has recently reported a flag."""
         return self.flags is not None and bool(self.flags & flag)
 
 
 class ObservedRegion(NamedTuple):
-    """A region's record in the catalog, and what its peers report."""
+    """A region's record in the catalog, and what its replicas report."""
 
     record: RegionRecord
     peers: tuple[ObservedPeer, ...]
-    leader: PeerReport | None = None  # of the latest term that any peer reports
-    size: int = 0  # according to its most up-to-date peer
+    leader: PeerReport | None = None  # of the latest term that any replica reports
+    size: int = 0  # according to its most up-to-date replica
     load: int = 0
-    departed: tuple[int, ...] = ()  # the peers that Raft has removed, but the catalog still lists
+    departed: tuple[int, ...] = ()  # replicas that Raft has removed, but the catalog still lists
     has_committed: bool = True  # its own Raft group has committed an entry
 
     @property
@@ -96,7 +96,7 @@ class ObservedRegion(NamedTuple):
 
     @property
     def is_unplaced(self) -> bool:
-        """Whether it is the first region of a new space, and has no peers yet."""
+        """Whether it is the first region of a new space, and has no replicas yet."""
         return self.state is RegionState.PENDING and not (self.peers or self.record.parents)
 
     @property
@@ -120,7 +120,7 @@ class CopyPhase(Enum):
     STRAGGLING = auto()  # a majority has caught up, and the other stores are not advancing
     PREPARED = auto()  # every store that is worth waiting for has caught up
     CLOSING = auto()  # the parents are finishing their transactions
-    BROKEN = auto()  # a peer must be replaced, which is impossible during a copy
+    BROKEN = auto()  # a replica must be replaced, which is impossible during a copy
 
 
 class Copy(NamedTuple):
@@ -141,16 +141,16 @@ class View(NamedTuple):
     cluster: Cluster
     settings: PlacementSettings
     regions: Mapping[int, ObservedRegion]
-    stores: Mapping[int, balance.StoreLoad]  # by node; those that are up and may take new peers
+    stores: Mapping[int, balance.StoreLoad]  # by node; those that are up and may take new replicas
     shapes: Mapping[bytes, SpaceShape]  # by space
     report_age_ms: Mapping[int, int]  # by node, for those that are up
     awaits_reports: bool = False  # a store has not reported to this controller yet, but soon may
-    expects_repairs: bool = False  # a serving region has a leader, and a peer on a silent store
+    expects_repairs: bool = False  # a serving region has a leader, and a replica on a silent store
     busy: Collection[int] = ()  # the regions with enough load to deserve a leader of their own
     held: Collection[int] = ()  # the regions that an operator has recently placed by hand
     excess_history: Collection[int] = ()  # the oldest sealed regions beyond `sealed_bytes_max`
     copies: Mapping[int, Copy] = {}  # by the parent that `acts_for_partners`
-    unplaced_for_ms: Mapping[int, int] = {}  # new spaces' regions that are ready to get peers
+    unplaced_for_ms: Mapping[int, int] = {}  # new spaces' regions that are ready to get replicas
     sealed_for_ms: Mapping[int, int] = {}
     stranded_for_ms: Mapping[int, int] = {}  # sealed, leaderless and not needed by their children
     idle_for_ms: Mapping[int, int] = {}  # small and idle together with their left neighbor

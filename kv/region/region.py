@@ -139,7 +139,7 @@ class Region:
             self.writes.refuse([pending], ErrorCode.OVERLOADED)
 
     def on_raft(self, message: Any) -> None:  # noqa: ANN401
-        """Handle a message from this region's Raft peer."""
+        """Handle a message from this replica's `Peer`."""
         match message:
             case Committed():
                 self.applier.add(message.first_index, message.entries)
@@ -299,7 +299,7 @@ class Region:
         self.applier.restart()
 
     def stop(self) -> None:
-        """Send all waiting clients to other nodes, because this peer is being removed."""
+        """Send all waiting clients to other nodes, because this replica is being removed."""
         self._on_role_changed(RoleChanged(self.id, "follower", 0, self.replica.role.term))
         self.replica.release_parked(0)
         self.watches.run(self.watches.redirect_all)

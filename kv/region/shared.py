@@ -197,7 +197,7 @@ class SystemReplica:
         endpoints: The client address of each node.
         may_authorize: Whether this replica's users and roles are recent enough for the other
             regions to check permissions against them.
-        peer_flags: Returns the health of all other regions' peers, for the log entry of a
+        peer_flags: Returns the health of all other regions' replicas, for the log entry of a
             membership change.
     """
 

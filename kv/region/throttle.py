@@ -32,7 +32,7 @@ class Throttle:
 
     def __init__(self) -> None:
         self.is_active = False
-        self._limits: dict[int, _Limit] = {}  # by the peer that asked for it
+        self._limits: dict[int, _Limit] = {}  # by the replica that asked for it
         self._credit = 0  # negative after a batch that cost more than was left
         self._refilled_ms = 0
         self._proposed_ms = 0

@@ -116,7 +116,7 @@ class AdminService:
         regions: The node's regions.
         metrics: The KVServer's timing counters.
         probe: Reports process metrics, such as memory and disk usage.
-        placement: Reports on the node's peers in sharded spaces.
+        placement: Reports on the node's replicas in sharded spaces.
     """
 
     def __init__(

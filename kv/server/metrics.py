@@ -143,8 +143,8 @@ class ServerMetrics:
 class OperationTotals:
     """Counts the operations of all regions, in totals that never decrease.
 
-    A region's own counts vanish with its peer, and restart when it installs a snapshot. Prometheus
-    would treat a lower sum as a counter reset, and report a false spike.
+    A region's own counts vanish with its replica, and restart when it installs a snapshot.
+    Prometheus would treat a lower sum as a counter reset, and report a false spike.
 
     Attributes:
         writes: The writes that this node has applied.

@@ -27,7 +27,7 @@ class MemberEditor:
         voters: The voters and their health, as the leader recorded them in the log entry. They
             cannot be derived from earlier entries, because a node that replays the log does not
             know the initial members.
-        peer_flags: The health of the sharded regions' peers, also from the log entry.
+        peer_flags: The health of the sharded regions' replicas, also from the log entry.
         now_ms: The time on the replicated clock, which advances only through log entries.
 
     Attributes:
@@ -93,7 +93,7 @@ class MemberEditor:
         """Record that a node is about to be restarted or wiped, so that it counts as down.
 
         For the next `OUTAGE_MS`, the quorum checks of other membership changes do not rely on this
-        node, and it gets no new peers. Unless `force` is set, the call is rejected if the outage
+        node, and it gets no new replicas. Unless `force` is set, the call is rejected if the outage
         itself would endanger a quorum. `keeps_data` means that the node is restarted and not wiped,
         which endangers no region if the node is already down.
         """
@@ -174,7 +174,7 @@ class MemberEditor:
         return all(node_of(peer) != node for peer in self._peer_flags)
 
     def _flags(self, peer: RegionPeer) -> int:
-        """Return a peer's reported flags, corrected by the leader's more recent health check."""
+        """Return a replica's reported flags, corrected by the leader's more recent health check."""
         if peer.store not in self._ids_of(peer.node):
             return DAMAGED  # the node has been wiped, and has rejoined under a new server ID
         flags = self._peer_flags.get(peer.id, 0)
@@ -183,7 +183,7 @@ class MemberEditor:
     def _voter_sets(self, record: RegionRecord) -> list[Sequence[RegionPeer]]:
         """Return a region's current and future voters. A move can switch them at any moment."""
         *older, newest = record.peers
-        # No peer reports VOTES during joint consensus, when the newest may already be a voter.
+        # No replica reports VOTES during joint consensus, when the newest may already be a voter.
         may_be_joint = not any(self._flags(peer) & VOTES for peer in older)
         is_learner = self._peer_flags.get(newest.id) == 0 and not may_be_joint
         return [older if is_learner else record.peers, record.desired_peers]

@@ -1,4 +1,4 @@
-"""A node's simulated disk, which survives crashes. It has a log and a state for each peer."""
+"""A node's simulated disk, which survives crashes. It has a log and a state for each replica."""
 
 from ...messages.hello import MemberState
 from ...messages.peer import NOBODY, SYSTEM_REGION, Entry, HardState, Membership, Snapshot
@@ -40,7 +40,7 @@ class LogDisk:
         _, hard_state, base, first_index, entries = write
         self.hard_state = hard_state
         if base is not None and (self.base, self.entries) == (EMPTY_BASE, []):
-            self.base = base  # the first write of a new peer
+            self.base = base  # the first write of a new replica
         assert first_index <= self.last_index + 1, "log: a write would leave a gap"
         del self.entries[first_index - self.base.last_included_index - 1 :]
         self.entries += entries
@@ -53,10 +53,10 @@ class NodeDisk:
     """A simulated node's data directory.
 
     Attributes:
-        logs: The Raft logs, by peer ID. The system region uses the ID 0.
-        states: The stored state machines, by peer ID.
-        regions: The region ID of each stored state, by peer ID.
-        damaged: The peers whose states cannot be read.
+        logs: The Raft logs, by replica ID. The system region uses the ID 0.
+        states: The stored state machines, by replica ID.
+        regions: The region ID of each stored state, by replica ID.
+        damaged: The replicas whose states cannot be read.
         has_space: Whether there is free space, not counting the emergency reserve.
         is_full: Whether the disk is completely full, including the emergency reserve.
         stalled_until: No write completes before this time.
@@ -112,7 +112,7 @@ class NodeDisk:
         self.states[peer].has_space = self.has_space
 
     def delete_state(self, peer: int) -> None:
-        """Delete a peer's state, if it exists."""
+        """Delete a replica's state, if it exists."""
         self.states.pop(peer, None)
         self.regions.pop(peer, None)
         self.damaged.discard(peer)

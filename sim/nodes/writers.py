@@ -216,7 +216,7 @@ class LogWriterThread:
 
 
 class SimulatedState(SimulatedStore):
-    """One peer's state store on a simulated disk, which may be full or damaged."""
+    """One replica's state store on a simulated disk, which may be full or damaged."""
 
     def __init__(self, disk: NodeDisk, peer: int) -> None:
         self.disk = disk
@@ -285,7 +285,7 @@ class SimulatedPeers:
         return self.open[peer]
 
     def is_open(self, peer: int) -> bool:
-        """Return whether the peer's state exists and is open."""
+        """Return whether the replica's state exists and is open."""
         return peer in self.open
 
     def delete(self, _region: int, peer: int) -> None:

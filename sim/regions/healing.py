@@ -91,7 +91,7 @@ class RegionHealing:
     def run_without_a_zone(self) -> None:
         """Check that the regions spread over the zones, and then survive the loss of one.
 
-        The outage may last long enough for its peers to be replaced. The regions must spread out
+        The outage may last long enough for its replicas to be replaced. The regions must spread out
         again afterwards.
         """
         cluster = self._cluster

@@ -206,7 +206,7 @@ class RegionLiveness:
         if self._faults.is_core_full or any(
             self._cannot_copy(record, p.node) for p in record.peers
         ):
-            return True  # the region waits a minute for such peers to copy their keys
+            return True  # the region waits a minute for such replicas to copy their keys
         if not all(node.raft().leader_id for node in self._faults.running_core()):
             return True  # a system leader outside the core may reach only a part of it
         regions = (node.server.regions for node in self._faults.running_core())

@@ -1,4 +1,4 @@
-"""Extends the node simulation's fault injector with faults that affect a single region or peer."""
+"""Extends the node simulation's fault injector with faults that affect one region or replica."""
 
 from collections.abc import Sequence
 
@@ -74,7 +74,7 @@ class RegionNemesis(NodeNemesis):
         self._start(fault, self._fault_duration())
 
     def _damage_peer(self) -> None:
-        """Make a peer's state unreadable, or delete it while the node is down."""
+        """Make a replica's state unreadable, or delete it while the node is down."""
         node = self._nodes.pick()
         peers = [peer for peer in node.disk.logs if peer != SYSTEM_REGION]
         peer = self._random.choice(peers) if peers else 0

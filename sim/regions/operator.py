@@ -81,7 +81,7 @@ class RegionOperator(Operator):
         peers = [peer.id for record in records for peer in record.peers if peer.node == number]
         lost = [only] if only else peers
         if any(record.state is RegionState.PENDING and not record.peers for record in records):
-            return False  # its placement may be in the log already, with no peer to spare
+            return False  # its placement may be in the log already, with no replica to spare
         for command in self._invariants.pending_commands():
             if type(command) is CreateShardedSpace and command.replicas < TOLERANT_REPLICAS:
                 return False
@@ -178,15 +178,15 @@ class RegionOperator(Operator):
         ]
         groups = [group for each in memberships for group in (each.voters, each.outgoing) if group]
         groups.append(tuple(peer.id for peer in record.desired_peers))
-        # A leader with an outdated catalog can still make any of the listed peers voters.
+        # A leader with an outdated catalog can still make any of the listed replicas voters.
         failed = sum(not self._is_intact(record, peer, lost) for peer in record.peers)
         return 2 * failed < min(map(len, groups))
 
     def _is_replaced(self, record: RegionRecord, lost: Collection[int]) -> bool:
         """Return whether the survivors can report that a sealed region is no longer needed.
 
-        Until they do, the controller keeps the peers that missed the seal, because those could be
-        the last copy of the keys. Such a peer needs a quorum to receive the seal.
+        Until they do, the controller keeps the replicas that missed the seal, because those could
+        be the last copy of the keys. Such a replica needs a quorum to receive the seal.
         """
 
         def has_committed(child: RegionRecord, peer: RegionPeer) -> bool:

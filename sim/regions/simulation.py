@@ -22,7 +22,7 @@ from .swarm import draw_for_liveness, draw_regions, draw_with_zones
 from .watchers import ShardWatcher
 
 SETUP_TICKS_MAX = 300
-"""How long to wait for the space to get its peers before the timed fault phase begins anyway."""
+"""How long to wait for the space to get its replicas before the timed fault phase begins anyway."""
 
 RECONNECT_CHANCE = 0.8
 """The chance that the clerks reconnect after the faults, which saves waiting for their timeouts."""

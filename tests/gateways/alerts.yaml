@@ -39,7 +39,7 @@ tests:
 
   - interval: 15s
     input_series:
-      # A node has been down for 12 minutes, and its peers have then been replaced.
+      # A node has been down for 12 minutes, and its replicas have then been replaced.
       - series: 'kvorum_regions_short_of_replicas{job="kvorum-repaired", instance="a"}'
         values: 0x100 9x48 0x12
       - {series: 'kvorum_regions_without_leader{job="kvorum-repaired", instance="a"}', values: 0x160}

@@ -27,7 +27,7 @@ TIMEOUT_S = 60
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Four nodes and two regions. Balancing is off, so that only the tests move peers."""
+    """Four nodes and two regions. Balancing is off, so that only the tests move replicas."""
     directory = tmp_path_factory.mktemp("regions")
     with chromium() as browser, closing(BrowserCluster(directory, browser)) as cluster:
         cluster.up(4, regions={"balance": False})

@@ -1,4 +1,4 @@
-"""An in-memory KVServer core, for which the tests act as the Raft peer."""
+"""An in-memory KVServer core, for which the tests act as the Raft actor."""
 
 from collections.abc import Mapping
 from functools import partial

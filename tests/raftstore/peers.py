@@ -1,4 +1,4 @@
-"""Builds peers whose followers are played by the test."""
+"""Builds replicas whose followers are played by the test."""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""A new peer catches up under any load, and one that has stalled holds up nobody."""
+"""A new replica catches up under any load, and one that has stalled holds up nobody."""
 
 from random import Random
 
@@ -41,7 +41,7 @@ BASE = Snapshot(1, 1, Membership((1,), (), (2,)))
 
 
 def new_peer(region, server):
-    """Start a peer for which `UPDATE_TICKS` take a second."""
+    """Start a replica for which `UPDATE_TICKS` take a second."""
     raft = core.create(region, server, RaftConfig(), Random(1), BASE)
     return Peer(raft, 1_000 // UPDATE_TICKS)
 

@@ -1,4 +1,4 @@
-"""A peer admits members, and unknown servers only if it may have missed their addition."""
+"""A replica admits members, and unknown servers only if it may have missed their addition."""
 
 from random import Random
 
@@ -33,7 +33,7 @@ def new_peer(membership: Membership) -> Peer:
 
 
 def follows(peer: Peer, server: int) -> bool:
-    """Return whether the peer accepts a heartbeat with a later term from this server."""
+    """Return whether the replica accepts a heartbeat with a later term from this server."""
     term = peer.raft.current_term + 1
     peer.on_remote(Heartbeat(0, server, 1, term, 0, 0))
     return peer.raft.current_term == term

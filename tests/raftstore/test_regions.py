@@ -1,4 +1,4 @@
-"""The peers of sharded spaces: how they start, follow the catalog, suspend and stop."""
+"""The replicas of sharded spaces: how they start, follow the catalog, suspend and stop."""
 
 from collections import Counter
 
@@ -187,7 +187,7 @@ def test_a_move_replaces_a_voter_and_installs_the_preferred_leader(idle, source,
 
 
 def test_a_follower_that_missed_a_move_accepts_the_new_peer_as_its_leader_at_once(cluster):
-    """Otherwise it is served only while an old peer leads, which may be too briefly to catch up."""
+    """Otherwise it is served only while an old replica leads, perhaps too briefly to catch up."""
     (follower, *_) = {1, 2, 3} - set(cluster.leaders())
     raft = cluster.raft(follower)
     heartbeat = Heartbeat(REGION, D, raft.server_id, raft.current_term + 1, 0, 0)
@@ -647,7 +647,7 @@ def test_a_log_is_deleted_after_its_write_in_flight(cluster):
 
 
 def test_a_log_whose_region_is_unknown_is_deleted(cluster):
-    """The peer has lost its state, and the catalog no longer lists it."""
+    """The replica has lost its state, and the catalog no longer lists it."""
     store, peer = cluster.stores[1], peer_id(1, 9)
 
     store.on_local([StopPeer(0, peer, deletes_log=True)])

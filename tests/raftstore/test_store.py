@@ -1,4 +1,4 @@
-"""The Store routes messages by region, and owns the state that all peers of a node share."""
+"""The Store routes messages by region, and owns the state that all replicas of a node share."""
 
 from random import Random
 

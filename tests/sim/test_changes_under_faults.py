@@ -142,7 +142,7 @@ def merge(site) -> Phases:
 
 
 def replacement_phases(site, old_node, start) -> Phases:
-    """The phases in which a peer of the first region is replaced."""
+    """The phases in which a replica of the first region is replaced."""
     (old,) = (peer.id for peer in site.record().peers if peer.node == old_node)
 
     def is_done():

@@ -211,7 +211,7 @@ def test_a_write_does_not_overtake_one_that_is_still_sent_to_the_parent(monkeypa
 
 @pytest.mark.parametrize("position", range(3))
 def test_a_restart_with_an_older_catalog_does_not_recreate_a_deleted_peer(monkeypatch, position):
-    """Each peer is tried, because a node that catches up quickly never uses its older catalog."""
+    """Each replica is tried, because a node that catches up fast never uses its older catalog."""
     scenario = Scenario(monkeypatch, nodes=4)
     nodes = sorted(peer.node for peer in scenario.invariants.records[FIRST_REGION].peers)
     source = scenario.cluster.servers[nodes[position]]
@@ -388,7 +388,7 @@ def test_a_store_that_missed_the_end_of_one_split_builds_the_children_of_the_nex
 
 
 def test_a_node_deletes_the_log_of_a_dropped_peer_whose_state_is_missing(monkeypatch):
-    """Regression: the peer's region was unknown, so the system region was told to stop."""
+    """Regression: the replica's region was unknown, so the system region was told to stop."""
     scenario = Scenario(monkeypatch)
     node = scenario.follower()
     (peer,) = node.disk.logs.keys() - {SYSTEM_REGION}

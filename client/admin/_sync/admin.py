@@ -269,7 +269,7 @@ class Admin(Linked[Transport]):
         Automatic balancing then leaves the region alone for ten minutes.
 
         Raises:
-            NotApplied: The region does not exist, or has no peer on the node.
+            NotApplied: The region does not exist, or has no replica on the node.
             OutcomeUnknown: The node is not the leader after `timeout` seconds, or is down. Also
                 raised if the region was replaced or deleted during the transfer.
         """

@@ -89,7 +89,7 @@ class RegionMap:
         self._read_at = now
 
     def on_reports(self, node: int, reports: Sequence[PeerReport]) -> None:
-        """Store the latest status reports of a node's peers."""
+        """Store the latest status reports of a node's replicas."""
         self._reports[node] = reports
 
     def update(self, up: Collection[int], stores: int, now: float) -> dict[str, Any]:
@@ -133,7 +133,7 @@ class RegionMap:
 
     def _describe(self, reports: Mapping[int, PeerReport]) -> list[RegionInfo]:
         if self._catalog is None:
-            # Only the catalog lists the peers on nodes that are down, so use their last reports.
+            # Only the catalog lists the replicas on nodes that are down, so use their last reports.
             known = [report for each in self._reports.values() for report in each]
             return describe_unlisted(known, reports)
         spaces, records = self._catalog

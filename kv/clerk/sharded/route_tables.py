@@ -81,9 +81,9 @@ class RouteTables:
             self._fail_held(routes, code)
 
     def check_route(self, region: int, now: float) -> None:
-        """Check whether a region still serves its keys, because none of its peers can be found.
+        """Check whether a region still serves its keys, because none of its replicas can be found.
 
-        It may have been split before its peers went down, or the cluster may have been restored
+        It may have been split before its replicas went down, or the cluster may have been restored
         from a backup with other regions.
         """
         for space, routes in self._spaces.items():

@@ -86,7 +86,7 @@ class Routes:
         unconfirmed_errors: Calls that are invalid under the cached `sharding` or routes, each with
             its error. They fail only after the regions have been fetched again, in case the space
             was recreated or restored.
-        unreachable: The regions whose peers could not be found since the last fetch.
+        unreachable: The regions whose replicas could not be found since the last fetch.
         list_at: The earliest time at which to fetch the list of the space's regions again.
         listings: The attempts to fetch that list that are in progress. The first result is used.
     """
@@ -156,7 +156,7 @@ class Routes:
             key=lambda route: route.keys,
         )
         if not _covers_all_keys(current):
-            return []  # the space has no peers yet, or it changed between two pages
+            return []  # the space has no replicas yet, or it changed between two pages
         if self._is_replacing or space.sharding != self.sharding:
             return self._replace_all(space.sharding, current)
         replaced, routes = [], []

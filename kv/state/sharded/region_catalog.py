@@ -137,8 +137,8 @@ def _mark_leaving(peers: Iterable[RegionPeer], node: int) -> tuple[RegionPeer, .
 
 
 def _retain(record: RegionRecord, peer: RegionPeer, *, instead_of: int) -> RegionRecord:
-    """Clear a peer's leaving mark, so that it replaces the peer on node `instead_of`."""
-    # It goes last, like the target of a move: quorum checks count all earlier peers as voters.
+    """Clear a replica's leaving mark, so that it replaces the replica on node `instead_of`."""
+    # It goes last, like the target of a move: quorum checks count all earlier replicas as voters.
     peers = (*(each for each in record.peers if each != peer), peer._replace(is_leaving=False))
     leader = peer.node if record.preferred_leader == instead_of else record.preferred_leader
     return record._replace(peers=peers, preferred_leader=leader)
@@ -351,7 +351,7 @@ class CatalogEditor:
         if not target and any(
             each.store in self._reserved and not each.is_leaving for each in peers
         ):
-            raise Rejected(ErrorCode.REGION_BUSY)  # the smaller group may need that peer
+            raise Rejected(ErrorCode.REGION_BUSY)  # the smaller group may need that replica
         leader = (
             (target or min(remaining))
             if record.preferred_leader == source
@@ -373,7 +373,7 @@ class CatalogEditor:
         self._update(_retain(record, retained[0], instead_of=failed))
 
     def drop_peer(self, region: int, peer: int) -> None:
-        """Remove one of a region's replicas (peers) from the cluster's catalog of regions.
+        """Remove one of a region's replicas from the cluster's catalog of regions.
 
         The region's Raft group must have removed the replica, unless the region is sealed
         (permanently closed to writes by a split or a deletion). If the replica was not marked as
@@ -386,7 +386,7 @@ class CatalogEditor:
         if is_desired:
             if retainable := record.retainable_peers:
                 record = _retain(record, retainable[-1], instead_of=node_of(peer))
-            # A delayed command must not drop the peer that a recovery copies.
+            # A delayed command must not drop the replica that a recovery copies.
             if not record.peers and record.state is not SEALED:
                 raise Rejected(ErrorCode.REGION_BUSY)
         self._update(record)
@@ -438,7 +438,7 @@ class CatalogEditor:
             # The region must keep its range until an operator has restored its keys.
             self._set_boundary(record.space, record.end, Boundary.CHOSEN)
             return child
-        # The oldest peer on the node is the one with data, if a replacement was being added.
+        # The oldest replica on the node is the one with data, if a replacement was being added.
         peers = (survivors[0]._replace(store=store),)
         child = self._add(
             *keys,
@@ -483,9 +483,9 @@ class CatalogEditor:
                 self._update(record, boundary=boundary)
 
     def _movable(self, region: int, generation: int) -> RegionRecord:
-        """Return a region whose peers may change. Operators cannot change a sealed region."""
+        """Return a region whose replicas may change. Operators cannot change a sealed region."""
         states = (ACTIVE, SEALED) if generation else (ACTIVE,)
-        # A recovery has ended by now. Its mark would make each new peer a group of its own.
+        # A recovery has ended by now. Its mark would make each new replica a group of its own.
         return self._record(region, generation, *states)._replace(is_recovering=False)
 
     def _record(self, region: int, generation: int, *states: RegionState) -> RegionRecord:
@@ -503,7 +503,7 @@ class CatalogEditor:
         stores = [server for server in servers if node_of(server) == node]
         if len(stores) != 1:  # there are two while a wiped node is rejoining
             raise Rejected(ErrorCode.REGION_BUSY if stores else ErrorCode.INVALID_MOVE)
-        # Raft removes a leaving node as soon as it has no peers, so it must not get another one.
+        # Raft removes a leaving node as soon as it has no replicas, so it must not get another one.
         is_drained = node in self._leaving and node not in self.catalog.nodes()
         if is_drained or stores[0] in self._removed:
             raise Rejected(ErrorCode.INVALID_MOVE)

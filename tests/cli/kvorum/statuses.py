@@ -34,7 +34,7 @@ def with_statuses(cluster: ClusterStatus, statuses: dict[int, Status]) -> Cluste
 
 
 def region(*states: PeerState, leader: int = 1) -> RegionInfo:
-    """Build region 7, with a peer in each state on the nodes 1, 2, and so on."""
+    """Build region 7, with a replica in each state on the nodes 1, 2, and so on."""
     peers = tuple(
         PeerInfo(node, state, 1, 9 * (state in ("voter", "leaving")), state in ("voter", "leaving"))
         for node, state in enumerate(states, 1)

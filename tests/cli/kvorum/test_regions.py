@@ -135,7 +135,7 @@ def test_recovery_is_the_last_resort(regions, node, is_empty, obstacle):
 
 
 def after_split(parent: RegionInfo, child_nodes, down=(), draining=()) -> RegionMap:
-    """Build a cluster in which region 7 is sealed, and no peer of its two children is running."""
+    """Build a cluster in which region 7 is sealed, and no replica of its two children runs."""
     peers = tuple(PeerInfo(node, "down") for node in child_nodes)
     children = (parent._replace(id=child, parents=(7,), leader=0, peers=peers) for child in (8, 9))
     sealed = parent._replace(state="sealed", children=(8, 9))

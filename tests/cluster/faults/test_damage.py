@@ -117,7 +117,7 @@ def test_a_node_that_crashes_inside_lmdb_repairs_itself_after_a_restart(make_clu
 
 
 def fill_sharded(cluster, replicas):
-    """Write `VALUES` to a sharded space, and return the directory of its peer on some node."""
+    """Write `VALUES` to a sharded space, and return the directory of its replica on some node."""
     with Clerk(cluster.target(), timeout=DEADLINE_S) as clerk:
         clerk.create_space("orders", sharded=True, replicas=replicas)
         clerk.space("orders").batch(op.put(key, value) for key, value in VALUES.items())
@@ -150,7 +150,7 @@ def test_a_crash_inside_the_state_of_a_peer_replaces_only_that_peer(make_cluster
 
 
 def test_a_node_keeps_its_peers_when_it_replaces_the_system_state(make_cluster):
-    """The rebuilt state starts with an empty catalog, and the peer is the region's only one."""
+    """The rebuilt state starts with an empty catalog, and the replica is the region's only one."""
     cluster = make_cluster(1)
     node, directory = fill_sharded(cluster, replicas=1)
     cluster.stop()

@@ -133,7 +133,7 @@ class ShardedSpace:
         return self._request(SplitRegion(Name(self.name.encode()), Key(key)))
 
     def start_move(self, region: RegionInfo, rng: Random) -> bool:
-        """Request that a random peer move to another node. Return whether that was accepted."""
+        """Request that a random replica move to another node. Return whether that was accepted."""
         nodes = nodes_of(region)
         source, others = rng.choice(sorted(nodes)), sorted(set(self.cluster.ids) - nodes)
         return bool(others) and self._request(MovePeer(region.id, 0, source, rng.choice(others)))
@@ -171,7 +171,7 @@ class ShardedSpace:
 
 
 def nodes_of(region: RegionInfo) -> set[int]:
-    """Return the nodes that hold a region's peers."""
+    """Return the nodes that hold a region's replicas."""
     return {peer.node for peer in region.peers}
 
 

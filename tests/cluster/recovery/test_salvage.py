@@ -26,7 +26,7 @@ def new_catalog(spaces: int = 1) -> CatalogEditor:
 
 
 def plan_for(editor: CatalogEditor, *held: int):
-    """Plan a recovery from node 1, whose newest peers of the regions `held` are intact."""
+    """Plan a recovery from node 1, whose newest replicas of the regions `held` are intact."""
     records = map(editor.catalog.regions.__getitem__, held)
     intact = {max(peer.id for peer in record.peers if peer.node == 1) for record in records}
     return plan_regions(editor.catalog, 1, intact)

@@ -98,7 +98,7 @@ def test_the_cluster_rejects_an_outage_that_a_region_would_not_survive(sharded):
             with pytest.raises(MembershipRejected) as error:
                 clerk.call(request)
             assert (error.value.code, error.value.limit) == (ErrorCode.REGION_AT_RISK, region)
-        clerk.call(set_outage(3, active=True))  # it holds no peer
+        clerk.call(set_outage(3, active=True))  # it holds no replica
     until(lambda: "repair waits: a node is down" in sharded.run("region", "list"), COMMAND_S)
 
 
@@ -239,7 +239,7 @@ def test_children_that_moved_and_were_lost_are_recovered_from_their_parent(shard
 
 
 def has_stopped(region: int, endpoint: str) -> bool:
-    """Return whether a removed node has stopped its peer, which must serve nothing until then."""
+    """Return whether a removed node has stopped its replica, which must not serve until then."""
     with suppress(Unavailable), Clerk(endpoint) as clerk:
         perform(clerk, read_peers(endpoint))  # fails until the node has started
         get, put = (GET, b"z/lost", 0, 0, b"orders"), (PUT, b"z/1", b"", b"orders")

@@ -80,7 +80,7 @@ def test_the_peers_of_a_dead_store_are_replaced(make_cluster):
         cluster.kill(dead)
         regions = space.settled(without=[dead])
 
-        # With the new peers, the regions survive a second loss. The system region needs `dead`.
+        # With the new replicas, the regions survive a second loss. The system region needs `dead`.
         cluster.start(dead)
         cluster.kill(min(nodes_of(regions[0])))
         workload.wait_for(WRITES)

@@ -62,7 +62,7 @@ def test_a_non_member_cannot_impersonate_the_peer_of_a_region(make_cluster, tmp_
 
     with ShardedSpace(cluster) as space, ExitStack() as connections:
         (region,) = space.settled()
-        # The first region's peers have the first serial numbers.
+        # The first region's replicas have the first serial numbers.
         peers = {peer.node: peer_id(peer.node, n) for n, peer in enumerate(region.peers, 1)}
         leader = peers.pop(region.leader)
         attacker = region.leader + incarnation * NODE_IDS

@@ -69,7 +69,7 @@ def generic(
 
 
 def assert_peers_agree(space: ShardedSpace) -> None:
-    """Wait until all peers of each region have applied the same entries and hold as much data."""
+    """Wait until each region's replicas have applied the same entries and hold as much data."""
 
     def agree(regions) -> bool:
         reports = [report for node in space.cluster.ids for report in peers_on(space, node)]
@@ -98,7 +98,7 @@ def test_region_transfer_leader_3b(make_space):
 
 @pytest.mark.slow
 def test_region_basic_conf_change_3b(make_space):
-    """A removed peer's data is deleted, and a peer that returns to its store starts afresh."""
+    """A removed replica's data is deleted, and one that returns to its store starts afresh."""
     space = make_space(STORES, balance=False)
     (region,) = space.settled()
     home = min(nodes_of(region))
@@ -119,7 +119,7 @@ def test_region_basic_conf_change_3b(make_space):
 
 @pytest.mark.parametrize("replicas", [1, 2])
 def test_region_conf_change_remove_leader_3b(make_space, replicas):
-    """A region's leader can be removed, even if it is the only peer, or one of a pair."""
+    """A region's leader can be removed, even if it is the only replica, or one of a pair."""
     space = make_space(STORES, replicas=replicas, balance=False)
     (region,) = space.settled()
     assert space.clerk.increment("k") == 1

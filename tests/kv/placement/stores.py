@@ -36,7 +36,7 @@ class Stores:
 
     Attributes:
         sizes: The size of each region; 10 MiB by default.
-        flags: Replaces the flags that a peer reports.
+        flags: Replaces the flags that a replica reports.
         is_frozen: Whether the Raft groups make no progress, so that moves never finish.
     """
 

@@ -41,7 +41,7 @@ NODES = range(1, 7)
 
 
 def region(*peers: int | ObservedPeer, state=RegionState.ACTIVE, size=GIB, flags=0, key=b"m"):
-    """Return a region that its first peer leads. A number is a healthy voter on that node."""
+    """Return a region that its first replica leads. A number is a healthy voter on that node."""
     observed = tuple(voter(each) if isinstance(each, int) else each for each in peers or (1, 2, 3))
     record = RegionRecord(0, SPACE, b"", b"", state, preferred_leader=observed[0].node)
     leader = PeerReport(0, observed[0].id, LEADS | flags, 1, size=size, split_key=key)

@@ -103,10 +103,10 @@ def test_a_reservation_ends_when_the_rebuilt_node_votes(machine):
 
 
 def place_region(machine, peers):
-    """Put a region in the catalog, and return the flags that its peers report.
+    """Put a region in the catalog, and return the flags that its replicas report.
 
     Each word of `peers` is a node and a state: + votes, - is down, x is damaged and ? is a learner.
-    A trailing > marks a peer that is leaving.
+    A trailing > marks a replica that is leaving.
     """
     words = {peer_id(int(word[0]), serial): word for serial, word in enumerate(peers.split(), 1)}
     listed = tuple(RegionPeer(peer, int(word[0]), word[2:] == ">") for peer, word in words.items())

@@ -83,10 +83,10 @@ export function bySpace(map) {
   return [...spaces].map(([space, regions]) => ({ space, regions }));
 }
 
-/** The peer to draw for a region on a node. A replacement hides the peer that it replaces. */
+/** The replica to draw for a region on a node. A replacement hides the replica that it replaces. */
 export const peerOn = (region, name) => region.peers.findLast((peer) => peer.node === name) ?? null;
 
-/** The number of peers and leaders on a node, and the size of the peers. */
+/** The number of replicas and leaders on a node, and the size of the replicas. */
 export function nodeTotals(regions, name) {
   const held = regions.filter((region) => isServing(region) && peerOn(region, name));
   return {
@@ -96,7 +96,7 @@ export function nodeTotals(regions, name) {
   };
 }
 
-/** Reduce a frame of a region's Raft group to the nodes that host its peers. */
+/** Reduce a frame of a region's Raft group to the nodes that host its replicas. */
 export function peersOnly(frame, region) {
   const nodes = frame.nodes.flatMap((node) => {
     const peer = region && peerOn(region, node.name);

@@ -1,5 +1,5 @@
 /* The region map. Each sharded space has an overview, with one column per region, and a table,
-   with one row per region. Both have one mark per peer. Only the rows that changed are rebuilt. */
+   with one row per region. Both have one mark per replica. Only changed rows are rebuilt. */
 
 import { byId, el, setText } from "../dom.js";
 import { decode, preview } from "../keys/values.js";
@@ -214,7 +214,7 @@ function peerKind(region, name) {
 const mark = (kind) =>
   kind ? el("i", { className: `mark ${kind}`, role: "img", ariaLabel: kind }) : "";
 
-/** Two rows: a peer's symbols in the table and in the overview, and the colours of a region. */
+/** Two rows: a replica's symbols in the table and in the overview, and the colours of a region. */
 function legend() {
   const row = (...items) => el("div", { className: "marks", ariaHidden: "true" }, ...items);
   const swatch = (kind) => el("i", { className: `swatch ${kind}` });
