@@ -26,7 +26,7 @@ def region_summary(regions: RegionsReport) -> str:
     """Return a line that counts the regions, and those without a leader or enough replicas.
 
     The result is "" if there are no sharded spaces. The last two counts are "unknown" unless
-    `regions` comes from the leader of the system region (the main Raft group).
+    `regions` comes from the leader of the system region.
     """
     if regions.total is None:
         return ""

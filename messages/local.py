@@ -248,9 +248,9 @@ class WriteLog(NamedTuple):
 
     The response is `LogWritten`.
 
-    Despite its name, `region` holds a log ID: 0 for the cluster's main Raft group (the system
-    region), and otherwise the ID of the replica. A new replica therefore never inherits the log of
-    an earlier replica of the same region on this node.
+    Despite its name, `region` holds a log ID: 0 for the system region, and otherwise the ID of the
+    replica. A new replica therefore never inherits the log of an earlier replica of the same region
+    on this node.
     """
 
     region: int
@@ -449,8 +449,8 @@ class StateDeleted(NamedTuple):
 class StateDamaged(NamedTuple):
     """Reports that the data on disk of one of this node's region replicas is corrupt.
 
-    Only that replica is stopped. Corruption in the cluster's main Raft group (the system region)
-    stops the whole node instead, and is not reported with this message.
+    Only that replica is stopped. Corruption in the system region stops the whole node instead, and
+    is not reported with this message.
     """
 
     region: int

@@ -24,7 +24,7 @@ NOBODY = 0
 """A reserved server ID that means "no vote" or "no known leader"."""
 
 SYSTEM_REGION = 0
-"""The ID of the Raft group that every node replicates. It holds the cluster's metadata."""
+"""The ID of the system region, which every node replicates. It holds the cluster's metadata."""
 
 COMMAND, NOOP, MEMBERSHIP = 0, 1, 2
 """Entry kinds: a client command, a new leader's no-op, a membership. Never renumber them."""
@@ -338,7 +338,7 @@ class LimitWrites(NamedTuple):
 class StoreReport(NamedTuple):
     """Reports a node's free disk space and the status of its region replicas.
 
-    It is sent to the leader of the system region (the main Raft group), which places the replicas.
+    It is sent to the leader of the system region, which places the replicas.
     """
 
     group: int

@@ -2,7 +2,7 @@
 
 A sharded keyspace is divided into *regions*. Each region is a Raft group that holds one key range,
 and has a replica on each of a few nodes (*stores*). The catalog lists all regions, and is kept in
-the cluster's main Raft group, the *system region*.
+the *system region*.
 
 A region's key range never changes. A split closes the region to writes (*seals* it), and replaces
 it with two new regions, its *children*. A merge replaces two *parents* with one child.

@@ -118,9 +118,9 @@ class IdleRegions:
 
         A node-level heartbeat lists the idle regions that this node leads, and
         replaces their Raft heartbeats. One goes to each node that shares a region with this one.
-        While the main Raft group has no known leader, one goes to every node, so that this node
-        finds out if it has been removed. `ticks` is the current tick number, and `servers` maps
-        node IDs to Raft server IDs.
+        While the system region has no known leader, one goes to every node, so that this node finds
+        out if it has been removed. `ticks` is the current tick number, and `servers` maps node IDs
+        to Raft server IDs.
         """
         now, config = self._system.clock, self._system.config
         self._heartbeat_at = ticks + config.heartbeat_ticks

@@ -251,7 +251,7 @@ class PeerTransport:
         Messages to a server with no known address are dropped without being reported.
 
         A node has a different server ID in each Raft group, but the transport addresses it by its
-        ID in the main group (the system region). `servers` returns a dict from node ID to that ID.
+        ID in the system region. `servers` returns a dict from node ID to that ID.
         """
         if self._partitioned.is_set():
             for message in messages:

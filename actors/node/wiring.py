@@ -264,7 +264,7 @@ class Node:
         """Return `stored`, marked as damaged if this region replica's metadata cannot be loaded.
 
         Checking at startup means that only this replica is repaired. A later error would be
-        mistaken for damage to the state of the cluster's main Raft group.
+        mistaken for damage to the state of the system region.
         """
         region, peer, saved = stored
         try:

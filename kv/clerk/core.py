@@ -169,7 +169,7 @@ class ClerkCore:
 
     @property
     def revision(self) -> int:
-        """The highest revision that this client has seen from the cluster's main Raft group."""
+        """The highest revision that this client has seen from the system region."""
         return (self._sessions.get(_SYSTEM) or self.session()).revision
 
     @property

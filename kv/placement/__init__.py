@@ -1,7 +1,7 @@
 """Decides which nodes hold the replicas of each region (Raft group) of a sharded space.
 
-The decisions are recorded in a catalog, which is replicated by the cluster's main Raft group, the
-system region. docs/internals/regions.md has the protocols. Read placement.py first.
+The decisions are recorded in a catalog, which is replicated by the system region.
+docs/internals/regions.md has the protocols. Read placement.py first.
 
 On every node:
 

@@ -1,8 +1,8 @@
 """Decides which regions to place, repair, split, merge, move and drop.
 
-The controller runs on the leader of the system region, the Raft group that stores the catalog of
-all regions. Each run turns that catalog and the nodes' status reports into a read-only view, from
-which `make_plan` derives commands that change the catalog.
+The controller runs on the leader of the system region, which stores the catalog of all regions.
+Each run turns that catalog and the nodes' status reports into a read-only view, from which
+`make_plan` derives commands that change the catalog.
 
 The reports are not replicated. A new leader starts without any and restarts all timers, so a
 failover can delay a decision but never hasten it. Each command carries the version (`generation`)

@@ -1,7 +1,7 @@
 """Runs region placement on one node, driven by the node's copy of the catalog of regions.
 
 Every node keeps its replicas in line with the catalog and reports their status. The leader of the
-system region (the main Raft group) also runs the controller, which decides on splits and moves.
+system region also runs the controller, which decides on splits and moves.
 """
 
 from zlib import crc32
@@ -60,7 +60,7 @@ class Placement:
     """Manages one node's region replicas, and reports their status to the controller.
 
     The controller decides when to split regions and move replicas. It runs inside this class, on
-    the node that leads the system region (the cluster's main Raft group).
+    the node that leads the system region.
 
     Args:
         regions: The regions that run on this node, by ID.
@@ -282,8 +282,8 @@ class Placement:
     def _confirm(self, now_ms: int) -> None:
         """Periodically confirm with ReadIndex that the local copy of users and roles is current.
 
-        They are stored in the system region (the main Raft group). Without a recent confirmation,
-        this node stops authorizing users' requests to other regions.
+        They are stored in the system region. Without a recent confirmation, this node stops
+        authorizing users' requests to other regions.
         """
         system = self._system
         if self._read_index is not None and self._read_index <= system.machine.applied_index:

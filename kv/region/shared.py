@@ -189,7 +189,7 @@ class DiskStatus:
 
 
 class SystemReplica:
-    """The node's replica of the system region, the main Raft group that stores cluster metadata.
+    """The node's replica of the system region, which stores cluster metadata.
 
     The node's other regions look up users and the list of regions in it.
 

@@ -1,7 +1,7 @@
 """The cluster-wide state: keyspaces, the desired membership and alarms.
 
-It is replicated by the system region, the Raft group that holds the cluster's metadata. Leases are
-also cluster-wide, but are implemented in leases.py.
+It is replicated by the system region, which holds the cluster's metadata. Leases are also
+cluster-wide, but are implemented in leases.py.
 """
 
 from collections.abc import Collection, Mapping

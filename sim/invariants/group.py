@@ -139,7 +139,7 @@ class GroupInvariants:
 
 
 class SystemInvariants(GroupInvariants, ABC):
-    """The invariant checker for the system region, the Raft group that holds cluster metadata.
+    """The invariant checker for the system region, which holds cluster metadata.
 
     Its `group` method returns the checker for any region.
     """

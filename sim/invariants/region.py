@@ -1,4 +1,4 @@
-"""Checks the replicas of the system region (the main Raft group) in a simulation.
+"""Checks the replicas of the system region in a simulation.
 
 Each replica must reach the same states as an extra reference replica, which applies the same log
 without faults. That replica's results are in turn checked against a model of the store. calls.py

@@ -165,7 +165,7 @@ class Roster:
         return any(disk.member_state.initial_members for disk in self.disks.values())
 
     def is_voter(self, number: int) -> bool:
-        """Return whether node `number` is a voter in the cluster's main Raft group.
+        """Return whether node `number` is a voter in the system region.
 
         A wiped node does not count until it has rejoined. During joint consensus, no node counts.
         """

@@ -1,9 +1,9 @@
 """Routes calls on named keyspaces to the regions (Raft groups) that hold their keys.
 
-A call first goes to the system region, the cluster's main Raft group. If the response is SHARDED,
-the client fetches the keyspace's list of regions and resends the call to the right one. It does the
-same when a region responds that it is sealed (closed to writes, as for a split). Both responses
-prove that the call was not executed, so resending it cannot apply it twice.
+A call first goes to the system region. If the response is SHARDED, the client fetches the
+keyspace's list of regions and resends the call to the right one. It does the same when a region
+responds that it is sealed (closed to writes, as for a split). Both responses prove that the call
+was not executed, so resending it cannot apply it twice.
 
 A call on a key range may span several regions:
 
