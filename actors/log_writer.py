@@ -49,7 +49,7 @@ class LogWriterActor(Actor):
         return not self._writer.has_held_writes
 
     def flush(self) -> None:
-        """Persist the log writes received in this loop iteration, and report the result to Raft."""
+        """Persist the log writes received in this turn, and report the result to Raft."""
         if self._batch:
             batch, self._batch = self._batch, []
             with self._watchdog:

@@ -28,7 +28,7 @@ Drain = Callable[[], Iterable[list[bytes]]]
 """A function that receives the messages waiting on one socket."""
 
 DRAIN_BYTES_MAX = 2_097_152
-"""The most bytes that one loop iteration receives from one socket.
+"""The most bytes that one turn receives from one socket.
 
 Further messages stay queued in libzmq, which serves the socket's connections round-robin.
 """
@@ -36,7 +36,7 @@ Further messages stay queued in libzmq, which serves the socket's connections ro
 MESSAGE_BYTES = 1_024
 """The fixed number of bytes that each message counts toward `DRAIN_BYTES_MAX`, besides its size.
 
-This bounds the number of small messages that one loop iteration receives.
+This bounds the number of small messages that one turn receives.
 """
 
 PARTS_MAX = 50_000
@@ -103,7 +103,7 @@ class Actor:
         self.timers.call_within(delay_ms, self._on_tick_due)
 
     def flush(self) -> None:
-        """Send the buffered output. Called once per loop iteration, after the message handlers."""
+        """Send the buffered output. Called once per turn, after the message handlers."""
 
     def wait_ms(self) -> int:
         """Return how long the loop may wait for a message."""

@@ -99,7 +99,7 @@ class StateWriterActor(Actor):
         return not self._writer.verification.has_work
 
     def flush(self) -> None:
-        """Do one step of background work. The event loop calls this at the end of each iteration.
+        """Do one step of background work. The event loop calls this at the end of each turn.
 
         A step copies keys for a region split, defragments a state, or checks some of the stored
         data for corruption.

@@ -1,7 +1,7 @@
 """Encodes messages between the actors of one node as msgpack arrays of `[tag, fields]`.
 
-One frame carries all messages that one actor sends to another in one event loop iteration. msgspec
-rebuilds each message from its annotations, so every field must have exactly its declared type.
+One frame carries all messages that one actor sends to another in one turn. msgspec rebuilds each
+message from its annotations, so every field must have exactly its declared type.
 """
 
 from collections.abc import Sequence

@@ -20,7 +20,7 @@ from .keys import CurveKeys
 Context = zmq.Context[zmq.Socket[bytes]]
 Socket = zmq.Socket[bytes]
 
-# These bypass zmq.Socket's Python wrappers, which took a third of each loop iteration. A two-frame
+# These bypass zmq.Socket's Python wrappers, which took a third of each turn. A two-frame
 # round trip between actors costs 6.6 us of CPU with the wrappers and 1 us without.
 receive_frame, send_frame = RawSocket.recv, RawSocket.send
 get_option = cast("Callable[[Socket, int], int]", RawSocket.get)

@@ -107,7 +107,7 @@ ERROR_CODES = {
 
 
 class PeerTurn(NamedTuple):
-    """What one Raft replica has to send after an event loop iteration, grouped by recipient."""
+    """What one Raft replica has to send after a turn, grouped by recipient."""
 
     to_peers: list[PeerMessage]
     to_server: list[ToServer]

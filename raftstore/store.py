@@ -86,7 +86,7 @@ _RAFT = attrgetter("raft")
 
 
 class StoreTurn(NamedTuple):
-    """The messages and disk requests that a node's Raft groups produced in one loop iteration."""
+    """The messages and disk requests that a node's Raft groups produced in one turn."""
 
     to_peers: list[PeerMessage]
     to_server: list[ToServer]

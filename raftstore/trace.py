@@ -289,7 +289,7 @@ def _terms(log: Log) -> tuple[TraceRow, ...]:
 
 
 class RaftCounters:
-    """Counts the Raft thread's loop iterations, log writes and commits, and how long they take.
+    """Counts the Raft thread's turns, log writes and commits, and how long they take.
 
     All counters start at 0 with the node and only grow. Times are in nanoseconds, and the caller
     passes the current time. Commits are sampled: one append of the system region is timed at a
@@ -327,7 +327,7 @@ class RaftCounters:
             self._leader_changes += 1
 
     def on_turn(self, duration_ns: int) -> None:
-        """Count an event loop iteration."""
+        """Count a turn."""
         self._turns += 1
         self._busy_ns += duration_ns
 

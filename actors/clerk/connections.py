@@ -1,6 +1,6 @@
 """A client's sockets to the servers. `ClerkCore`, which does no I/O, decides what to send.
 
-The blocking client and the asyncio client run the same I/O loop. Each iteration reads responses
+The blocking client and the asyncio client run the same I/O loop. Each turn reads responses
 (`receive`), handles timeouts and retries (`step`), sends requests (`flush`), and checks for input
 that arrived meanwhile (`recheck`).
 """
@@ -74,7 +74,7 @@ from .versions import (
 )
 
 RECEIVE_FRAMES_MAX = 1_024
-"""The maximum number of frames received from one connection per loop iteration."""
+"""The maximum number of frames received from one connection per turn."""
 
 UNSENT_FRAMES_MAX = CALLS_MAX
 """The most frames queued for one server before it counts as unreachable.

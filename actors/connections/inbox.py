@@ -22,7 +22,7 @@ from ..loop import DRAIN_BYTES_MAX, MESSAGE_BYTES
 from .listener import Listener
 
 TURN_S = 0.001
-"""The time budget for receiving requests in one event loop iteration.
+"""The time budget for receiving requests in one turn.
 
 Once it is spent, receiving stops as soon as any connection has been served twice. libzmq serves
 connections round-robin, so all others have been served once by then.

@@ -415,7 +415,7 @@ class ClerkCore:
     # Turns and outcomes
 
     def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
-        """Advance the client to time `now`, once per event loop iteration.
+        """Advance the client to time `now`, once per turn.
 
         Returns the messages to send, in order, and the calls that have completed.
         """

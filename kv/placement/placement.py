@@ -235,7 +235,7 @@ class Placement:
             system.may_authorize = self._may_authorize(self._now_ms + elapsed_ms)
 
     def turn(self, now_ms: int) -> list[Region]:
-        """Do the replica placement work that is due in this event loop iteration.
+        """Do the replica placement work that is due in this turn.
 
         This creates and deletes local replicas to match the cluster's catalog of regions, and
         reports their status. The leader of the system region, which stores that catalog, also

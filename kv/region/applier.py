@@ -1,4 +1,4 @@
-"""Applies committed log entries a little per event loop iteration, so the node stays responsive."""
+"""Applies committed log entries a little per turn, so the node stays responsive."""
 
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -89,7 +89,7 @@ class Applier:
         return self._slices is not None
 
     def add(self, first_index: int, entries: Iterable[Entry]) -> None:
-        """Queue committed entries, and apply as many as this event loop iteration has time for."""
+        """Queue committed entries, and apply as many as this turn has time for."""
         self.needs_turn = True
         self._entries += enumerate(entries, first_index)
         self._run()

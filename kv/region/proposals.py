@@ -23,8 +23,8 @@ from .batch_delay import BatchDelay, wait_ms_after
 BATCH_COST_MAX = 1024 * 1024
 """The limit for the total cost of the writes in flight: their bytes plus a per-write overhead.
 
-The last request may exceed the limit. A whole batch is handled in one event loop iteration. Batches
-of 64 MiB kept leaders from sending heartbeats for longer than an election timeout.
+The last request may exceed the limit. A whole batch is handled in one turn. Batches of 64 MiB kept
+leaders from sending heartbeats for longer than an election timeout.
 """
 
 OPERATION_COST = 512

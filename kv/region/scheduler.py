@@ -33,7 +33,7 @@ PAUSED_MAX, PAUSED_PER_CLIENT_MAX = 256, 32
 """The most long reads in progress, in total and per user. Further ones fail with OVERLOADED."""
 
 OPERATION_STEPS = 2
-"""A read of one key counts as this many steps towards the work limit of an event loop iteration."""
+"""A read of one key counts as this many steps towards the work limit of a turn."""
 
 JOB_STEPS = 10
 """The overhead of running a job, in steps. One step is the cost of visiting one key."""

@@ -74,7 +74,7 @@ class LargeReply(NamedTuple):
 
 
 class Outgoing(NamedTuple):
-    """The messages to send at the end of one event loop iteration."""
+    """The messages to send at the end of one turn."""
 
     to_raft: list[ToRaft]
     to_state_writer: list[ToStateWriter | ToDefragmenter]
@@ -82,7 +82,7 @@ class Outgoing(NamedTuple):
 
 
 class Outbox:
-    """Collects outgoing messages until the end of the event loop iteration."""
+    """Collects outgoing messages until the end of the turn."""
 
     def __init__(self) -> None:
         self.to_raft: list[ToRaft] = []

@@ -70,7 +70,7 @@ STATUS_QUEUED_MAX = 1_024
 """How many status requests all accounts together may queue."""
 
 LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
-"""Rate limits for listing requests (per event loop iteration) and for `RaftViewRequest`.
+"""Rate limits for listing requests (per turn) and for `RaftViewRequest`.
 
 Both kinds of request need no login and take up to 2 ms each.
 """

@@ -1,8 +1,7 @@
 """The server's timing counters, which break down the latency of a write into stages.
 
 All counters grow from zero at startup, so rates are differences between two readings. The caller
-supplies the timestamps, in nanoseconds, and reads its clock only a few times per event loop
-iteration.
+supplies the timestamps, in nanoseconds, and reads its clock only a few times per turn.
 """
 
 from collections.abc import Callable, Iterable
@@ -86,7 +85,7 @@ class ServerMetrics:
         self._turn_started_at = self._turn_started_at or now
 
     def on_frames(self, count: int, first_at: int) -> None:
-        """Record how many client messages this loop iteration has handled, and since when."""
+        """Record how many client messages this turn has handled, and since when."""
         self._turn_started_at = self._turn_started_at or first_at
         self._frames += count
         if not self._has_requests:
@@ -123,7 +122,7 @@ class ServerMetrics:
             self._in_flight = None
 
     def on_turn_end(self, now: int, queued_writes: int = 0, *, has_backlog: bool = False) -> None:
-        """Record that this iteration's responses have been sent, and how many writes still wait.
+        """Record that this turn's responses have been sent, and how many writes still wait.
 
         With `has_backlog`, some work did not fit in this turn, so the server stays busy.
         """

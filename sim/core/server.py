@@ -32,7 +32,7 @@ R = TypeVar("R")
 
 
 class Read(NamedTuple):
-    """A client read, which is queued until the server's next event loop iteration."""
+    """A client read, which is queued until the server's next turn."""
 
     context: int
     lease: bool
@@ -103,7 +103,7 @@ class SimulatedServer:
     # External events
 
     def receive(self, message: Message) -> None:
-        """Queue a message for the next event loop iteration."""
+        """Queue a message for the next turn."""
         self._inbox.append(message)
         self._wake()
 
@@ -112,7 +112,7 @@ class SimulatedServer:
     ) -> R:
         """Call `event(raft, *args, **kwargs)` on this server's Raft state, and return the result.
 
-        This also checks the invariants, and schedules an event loop iteration.
+        This also checks the invariants, and schedules a turn.
         """
         result = event(self.raft, *args, **kwargs)
         self._timeline.note(self.server_id, f"{event.__name__} {args} ->", result)
@@ -121,13 +121,13 @@ class SimulatedServer:
         return result
 
     def read(self, context: int, *, lease: bool) -> None:
-        """Queue a linearizable read for the server's next event loop iteration."""
+        """Queue a linearizable read for the server's next turn."""
         self.service.expect(context)
         self._inbox.append(Read(context, lease))
         self._wake()
 
     def run_turn(self) -> None:
-        """Run one iteration of the server's event loop immediately."""
+        """Run one turn of the server's event loop immediately."""
         self._turn()
 
     def save(self) -> None:
@@ -145,7 +145,7 @@ class SimulatedServer:
     def pause(self, *, in_turn: bool = False) -> None:
         """Pause the simulated process, as SIGSTOP would. Disk writes in progress still complete.
 
-        If `in_turn` is set, the pause starts in the middle of the next event loop iteration.
+        If `in_turn` is set, the pause starts in the middle of the next turn.
         """
         if in_turn:
             self._pauses_in_turn = True
@@ -206,7 +206,7 @@ class SimulatedServer:
             self._turn()
 
     def _turn(self) -> None:
-        """Run one iteration of the event loop: advance Raft's clock, then handle the messages."""
+        """Run one turn of the event loop: advance Raft's clock, then handle the messages."""
         self._turn_due = False
         self._taken, self._inbox = self._inbox, []
         self._deliver_ticks()
@@ -227,7 +227,7 @@ class SimulatedServer:
         self._ticks_due = 0
 
     def _finish_turn(self) -> None:
-        """Pass this event loop iteration's messages to Raft, then process the resulting `Ready`."""
+        """Pass this turn's messages to Raft, then process the resulting `Ready`."""
         raft, observe = self.raft, self._invariants.observe
         for message in self._taken:
             self._timeline.note(self.server_id, "<-", message)

@@ -47,7 +47,7 @@ class Process:
     def pauses_now(self) -> bool:
         """Pause the process if `pause(in_turn=True)` was called, and return whether it paused.
 
-        The event loop calls this partway through each iteration, so that the simulation can pause a
+        The event loop calls this partway through each turn, so that the simulation can pause a
         process in the middle of its work.
         """
         if not self._pauses_in_turn:
@@ -79,7 +79,7 @@ class Process:
             self._on_crash()
 
     def pause(self, *, in_turn: bool = False) -> None:
-        """Pause the process now, or in the middle of its next event loop iteration."""
+        """Pause the process now, or in the middle of its next turn."""
         if in_turn:
             self._pauses_in_turn = True
         else:
@@ -110,7 +110,7 @@ class Process:
 
 
 class SimulatedActor:
-    """A simulated thread. Each loop iteration drains its mailbox, then flushes its output."""
+    """A simulated thread. Each turn drains its mailbox, then flushes its output."""
 
     def __init__(
         self,
@@ -145,16 +145,16 @@ class SimulatedActor:
         self._on_arrival((handle, message))
 
     def on_tick(self) -> None:
-        """Count a timer tick, and run a loop iteration unless the thread is idle.
+        """Count a timer tick, and run a turn unless the thread is idle.
 
-        An idle thread lets several ticks accumulate, and then handles them in one iteration.
+        An idle thread lets several ticks accumulate, and then handles them in one turn.
         """
         self._ticks_due += 1
         if self._process.is_running and self._ticks_due > self._idle_ticks():
             self._turn(None)
 
     def wake(self) -> None:
-        """Schedule a loop iteration if there is anything to do."""
+        """Schedule a turn if there is anything to do."""
         if (self._inbox or self._ticks_due) and not self._turn_due and self._process.is_running:
             self._turn_due = True
             self._process.after(self._process.timeline.swarm.turn_units, self._turn)
@@ -165,7 +165,7 @@ class SimulatedActor:
             self.wake()
 
     def _turn(self, _: object) -> None:
-        """Run one iteration of the simulated thread's event loop."""
+        """Run one turn of the simulated thread's event loop."""
         self._turn_due = False
         # Take the messages before reading the clock. Otherwise a message could be handled with
         # a time from before its arrival.

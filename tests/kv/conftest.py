@@ -155,7 +155,7 @@ class Node:
             self.server.on_raft(Proposed(SYSTEM_REGION, message.number, self.term, index))
 
     def start_commit(self, term=None):
-        """Commit all proposals, run one event loop iteration, and return the responses."""
+        """Commit all proposals, run one turn, and return the responses."""
         first = self.machine.applied_index + 1
         entries = [Entry(term or self.term, COMMAND, message.payload) for message in self.log]
         self.log.clear()

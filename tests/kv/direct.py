@@ -136,7 +136,7 @@ class DirectCluster:
         raise AssertionError("the condition was never met")
 
     def turn(self) -> None:
-        """Run one event loop iteration of each client, and then of the server."""
+        """Run one turn of each client, and then of the server."""
         node = self.node
         node.now_ms += self.turn_ms
         now = node.now_ms / 1000

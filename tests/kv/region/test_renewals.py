@@ -17,7 +17,7 @@ from tests.kv.direct import DirectCluster
 
 TTL_MS = 500
 SLOW = op.txn(then=[op.increment(f"s{number}") for number in range(40)])
-"""A transaction that takes about four TTLs to apply, at 50 ms per event loop iteration."""
+"""A transaction that takes about four TTLs to apply, at 50 ms per turn."""
 
 
 @pytest.fixture

@@ -320,7 +320,7 @@ def test_a_long_request_outlasts_the_clients_default_timeout(request_):
 
 TTL_S = 1
 SLOW = op.txn(then=[op.increment(f"s{number}") for number in range(40)])
-"""A transaction that takes about two lease TTLs to apply, at 50 ms per event loop iteration."""
+"""A transaction that takes about two lease TTLs to apply, at 50 ms per turn."""
 
 
 @pytest.mark.parametrize("busy_clients", [1, 4])
