@@ -47,7 +47,7 @@ class Renewal:
 
 
 class RenewalBatcher:
-    """Combines the lease renewals of one event loop iteration into one request per user."""
+    """Combines the lease renewals of one pass of the asyncio loop into one request per user."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()

@@ -1,6 +1,6 @@
 """Dispatches the calls on one gRPC connection to their handlers.
 
-Responses produced in the same event loop iteration are batched into one socket write.
+Responses produced in the same pass of the asyncio loop are batched into one socket write.
 """
 
 import asyncio

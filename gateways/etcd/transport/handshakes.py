@@ -16,7 +16,7 @@ HANDSHAKE_TIMEOUT_S = 10.0
 """How long a client has for the TLS handshake, and then again to send its first bytes."""
 
 ACCEPT_BATCH = 8
-"""The most connections accepted in one event loop iteration.
+"""The most connections accepted in one pass of the asyncio loop.
 
 A new connection uses a file descriptor for a few iterations before it can be refused, so a large
 batch would exhaust the reserved descriptors.
