@@ -212,8 +212,9 @@ class NewBackup:
 def _expired(new: Listed, past: list[Listed], keep: int, keep_daily: int) -> list[Listed]:
     """Return the backups in `past`, which is ordered by date, that are no longer needed.
 
-    The newest `keep` stay. So does the latest backup of each branch on each of `keep_daily` days:
-    `past` may include a copy's files, and only those of the same day can still tell them apart.
+    The newest `keep` stay. So does the latest backup of each branch on each of `keep_daily` days.
+    `past` includes a copy's files once the new backup's list has forgotten their time, but the
+    lists in one day's files still show which of them descend from each other.
 
     The last backup that has a space which was later left out stays too, and the last one that left
     it out stays as the record of that.

@@ -16,7 +16,7 @@ _DISARM = "disarm it with `etcdctl alarm disarm`, or with `clerk.admin.set_alarm
 
 NEAR_QUOTA = (
     "Delete keys, which `clerk du` helps to find, or raise storage.quota_bytes and restart the"
-    " nodes."
+    " nodes one at a time."
 )
 
 ALARMS = {

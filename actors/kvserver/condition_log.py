@@ -1,4 +1,4 @@
-"""Logs when each state that keeps a cluster from accepting writes begins, and when it ends."""
+"""Logs the beginning and the end of each alarm, and of each state that refuses writes."""
 
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -20,7 +20,7 @@ SATURATION_LOG_MS, SATURATION_ROWS = 60_000, 3
 
 
 class HealthLog:
-    """Logs each change once. Only the KVServer's thread may use it."""
+    """Logs without flooding the log. Only the KVServer's thread may use it."""
 
     def __init__(self, log: EventLog, server: Server, listener: Listener, inbox: Inbox) -> None:
         self._log = log

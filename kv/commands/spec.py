@@ -138,7 +138,8 @@ def declare(
 
     A read must declare `reads_live_state`. Writes are applied while a read is paused, and its view
     hides their effects on the keys, the catalog and the replicated clock. Everything else, such as
-    leases, is *live state*: the read sees the latest version, so it must avoid pausing.
+    leases, is *live state*: the read sees its latest version. Such a read pauses only after a whole
+    slice, so keep its work below that, for example by returning pages.
 
     Raises:
         TypeError: The opcode is taken, the command's fields do not match its scope, or a read does

@@ -35,7 +35,7 @@ class LongReads:
     """Pauses a read when its slice is used up.
 
     A read also pauses *early* to give way to other requests, or when it needs a page that is not in
-    memory. A read of live state does not, because it would see the writes that follow.
+    memory. A read of live state never pauses early, because it would see the writes that follow.
     """
 
     def __init__(self, replica: Replica, scheduler: ReadScheduler, node: NodeServices) -> None:
@@ -113,7 +113,10 @@ def _restart(read: _LongRead) -> int:
 
 
 def _without_early_pauses(job: Job) -> Job:
-    """Return a job whose first slice has the ordinary size, and waits for the disk."""
+    """Return a job whose first slice has the ordinary size, and waits for the disk.
+
+    A job that has used up its fetches gets that treatment, so this marks it as one.
+    """
     return replace(job, fetches=FETCHES_MAX)
 
 
