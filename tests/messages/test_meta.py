@@ -1,18 +1,22 @@
 """Encoding of the state machine's metadata, and the state hash."""
 
 from kvorum.messages.meta import (
+    CORRUPT,
     DEFAULT_SPACE,
+    NOSPACE,
     QUOTA_ALARM,
     RESTORE_SESSION_BITS,
     BackupRecord,
     ClosedBy,
     MemberAddress,
     Meta,
+    alarm_name,
     decode_meta,
     encode_meta,
     expiry_key,
     extend_hash,
 )
+from kvorum.messages.remedies import ALARMS
 
 
 def test_decoding_restores_the_nested_records():
@@ -67,3 +71,7 @@ def test_a_backup_counts_as_restored_once_its_own_restore_has_finished():
 
     assert finished.has_restored(7)
     assert not finished.has_restored(8) and not begun.has_restored(7)
+
+
+def test_every_kind_of_alarm_has_a_name_and_a_remedy():
+    assert [alarm_name(kind) for kind in (NOSPACE, CORRUPT, 0)] == list(ALARMS)
