@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
-from ..commands import OPCODE, TRANSACTION, specs_in
+from ..commands import COMMANDS, OPCODE, TRANSACTION, specs_in
 from ..commands.command import Rejected, Sliced
 from ..commands.scan import PAGE_BYTES
 from ..commands.spec import Scope
@@ -50,13 +50,16 @@ class LongReads:
         self, job: Job, view: ReadView, operation: Operation, slices: Sliced[Any], on_done: OnDone
     ) -> int:
         """Run the first slice of a job's only operation, and return the work done."""
-        specs = list(specs_in(operation))
-        if any(spec.reads_live_state for spec in specs):
-            job = _without_early_pauses(job)
-        is_scan = True
         if operation[OPCODE] == TRANSACTION:
             slices = _with_revision(view.revision, slices)
+            specs = list(specs_in(operation))
             is_scan = any(spec.scope is Scope.RANGE for spec in specs)
+            reads_live_state = any(spec.reads_live_state for spec in specs)
+        else:
+            is_scan = True
+            reads_live_state = COMMANDS[operation[OPCODE]].reads_live_state
+        if reads_live_state:
+            job = _without_early_pauses(job)
         may_pause_early = is_scan or self._disk_queue.cache_if_cold is not None
         may_restart = may_pause_early and job.fetches < FETCHES_MAX
         read = _LongRead(job, view, operation, slices, on_done, may_restart, is_scan)
