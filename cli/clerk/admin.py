@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from ...client import Consistency, SpaceInfo, leadership, op
-from ...client.admin.monitor import SILENT, identify
+from ...client.admin.monitor import SILENT, ClusterStatus, NodeStatus, identify
 from ...client.admin.status import status_fields
 from ...client.spaces import check_same_options
 from ...kv.clerk.op.admin import compact as compact_request
@@ -16,7 +16,7 @@ from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
 from ..commands import Command, CommandError, Group
 from ..confirmation import confirm_whole_space
-from ..output import ExitCode, format_table
+from ..output import ExitCode, format_table, warn
 from ..termination import if_interrupted
 from .deletions import yes_option
 from .output import Result, json_field, write_line
@@ -156,7 +156,11 @@ def print_status(session: CliSession, endpoints: list[str] | None = None) -> Non
     """Print the status of these nodes, or the configured ones. Exit with 1 without a leader."""
     target = session.clerk.target
     found = identify(
-        endpoints or target.endpoints, target.encryption, session.timeout, others_s=session.timeout
+        endpoints or target.endpoints,
+        target.encryption,
+        session.timeout,
+        others_s=session.timeout,
+        with_counters=True,
     )
     if versions := [node.incompatibility for node in found if node.incompatibility]:
         raise CommandError("; ".join(versions), ExitCode.FAILED)
@@ -176,6 +180,7 @@ def print_status(session: CliSession, endpoints: list[str] | None = None) -> Non
         rows.append((name or "?", role or "unreachable", *cells, address))
     cluster = reachable[0].cluster if reachable else None
     table = format_table(("NODE", "ROLE", *map(str.upper, numbers), "CLIENT"), rows)
+    _warn_of_problems(found)
     session.finish(
         Result(
             {"cluster": cluster, "leader": leader, "term": term, "nodes": nodes},
@@ -183,6 +188,15 @@ def print_status(session: CliSession, endpoints: list[str] | None = None) -> Non
             exit_code=ExitCode.OK if leader else ExitCode.FAILED,
         )
     )
+
+
+def _warn_of_problems(nodes: list[NodeStatus]) -> None:
+    """Report alarms, full disks and the like on standard error, because scripts read the table."""
+    for node in nodes:
+        for problem in node.problems:
+            warn(f"{node.name}: {problem.detail}. {problem.fix}")
+    for problem in ClusterStatus(name="", nodes=tuple(nodes), listed={}, addresses={}).problems:
+        warn(f"{problem.detail}. {problem.fix}")
 
 
 @click.command(cls=Command, examples=["clerk compact 1000"], exit_codes=WRITE_EXIT_CODES)

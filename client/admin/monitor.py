@@ -503,6 +503,7 @@ def identify(
     timeout_s: float = TIMEOUT_S,
     *,
     others_s: float = READ_TIMEOUT_S,
+    with_counters: bool = False,
 ) -> list[NodeStatus]:
     """Ask each `host:port` which node it is. Those that do not say get a placeholder name and ID.
 
@@ -515,7 +516,9 @@ def identify(
     for endpoint in unique:
         encryption.check(endpoint)
     addresses = tuple(_client_address(each, -index, each) for index, each in enumerate(unique))
-    with ClusterMonitor("", addresses, None, encryption, timeout_s=timeout_s) as monitor:
+    with ClusterMonitor(
+        "", addresses, None, encryption, with_counters=with_counters, timeout_s=timeout_s
+    ) as monitor:
         started = monotonic()
         while True:
             monitor.poller.turn(POLL_INTERVAL_S)  # `poll` would add the members that they list

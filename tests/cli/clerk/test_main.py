@@ -15,6 +15,7 @@ from kvorum.cli.clerk.main import main
 from kvorum.cli.clerk.repl import GREETING, _completer
 from kvorum.cli.output import ExitCode
 from kvorum.messages.client import VALUE_BYTES_LIMIT
+from kvorum.messages.meta import CORRUPT
 from tests.support.waiting import DEADLINE_S
 
 
@@ -196,6 +197,17 @@ def test_status_shows_every_node(run, cluster):
         "node1",
         cluster.endpoints[0],
     )
+
+
+def test_status_warns_of_an_alarm_outside_its_table(run, clerk):
+    clerk.admin.set_alarm(CORRUPT, 1, active=True)
+    try:
+        code, output, errors = run("status")
+    finally:
+        clerk.admin.set_alarm(CORRUPT, 1, active=False)
+    assert (code, len(output.splitlines())) == (ExitCode.OK, 2)
+    assert b"the CORRUPT alarm is active" in errors
+    assert run("status") == (ExitCode.OK, ANY, b"")
 
 
 @pytest.mark.slow
