@@ -1,5 +1,6 @@
 """What a runner is asked to do, and what it reports."""
 
+import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
@@ -76,12 +77,16 @@ class Failure(NamedTuple):
     details: str  # with the traceback
     exception: BaseException | None = None
     is_clean_exit: bool = False  # the function has exited with code 0
+    is_interrupt: bool = False  # it has ended with a cancellation or Ctrl-C
 
     @classmethod
     def of(cls, error: BaseException | str) -> Self:
         exception = None if isinstance(error, str) else error
         is_clean_exit = isinstance(error, SystemExit) and error.code in (None, 0)
-        return cls(describe_error(error), describe_failure(error), exception, is_clean_exit)
+        is_interrupt = isinstance(error, asyncio.CancelledError | KeyboardInterrupt)
+        return cls(
+            describe_error(error), describe_failure(error), exception, is_clean_exit, is_interrupt
+        )
 
     @classmethod
     def overdue(cls, time_limit: float, stack: Sequence[Frame] = ()) -> Self:
@@ -107,6 +112,12 @@ class Failure(NamedTuple):
         stack, newline, reason = self.details.rpartition("\n")
         template += ": " + reason.replace("%", "%%") + "%s"
         logger.error(template, attempt, newline + stack)
+
+
+CANCELLED = Failure.of("its task was cancelled")._replace(is_interrupt=True)
+
+SAW_LOSS = Failure.of("it has seen `is_lost`, so its work may be unfinished")
+"""The reason that is logged for a lost attempt whose function has raised no exception."""
 
 
 def check_not_importing(method: str) -> None:

@@ -11,10 +11,8 @@ from functools import partial
 
 from ...concurrency.forks import current_process
 from ...concurrency.tasks import start_task
-from .calls import Call, Failure
+from .calls import CANCELLED, Call, Failure
 from .stacks import Frame, coroutine_stack, thread_stack
-
-CANCELLED = "its task was cancelled"
 
 
 class AsyncInlineRunner:
@@ -41,7 +39,7 @@ class AsyncInlineRunner:
             caller = asyncio.current_task()
             if caller and caller.cancelling():
                 raise
-            return Failure.of(CANCELLED)
+            return CANCELLED
 
     async def stack(self) -> list[Frame]:
         """Return where the current call is, or nothing if that is unknown."""
@@ -97,7 +95,7 @@ class InlineRunner:
             if result is not None and inspect.isawaitable(result):
                 asyncio.run(self._await(result))
         except asyncio.CancelledError:
-            return Failure.of(CANCELLED)
+            return CANCELLED
         except BaseException as error:
             if not self._process.is_current:  # let a forked child exit
                 raise

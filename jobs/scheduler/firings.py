@@ -100,6 +100,10 @@ class Definition(NamedTuple):
         limit = self.options.time_limit
         return math.inf if limit is None else to_seconds(limit, "time_limit")
 
+    def may_retry(self, attempt: int) -> bool:
+        """Return whether a firing is repeated if this attempt at it is lost."""
+        return attempt < (self.options.max_attempts or math.inf)
+
 
 class Firing(NamedTuple):
     """The fields of an `Attempt` that say what it runs."""
@@ -175,8 +179,7 @@ class JobState(Struct):
         firing = self._take_firing(job, since_ms, now_ms)
         number = self.last.number + 1 if self.last else 1
         self.last = Attempt(number, *firing, holder, to_datetime(now_ms))
-        may_retry = firing.attempt < (job.options.max_attempts or math.inf)
-        self.claims[claim] = OpenAttempt(self.last, may_retry)
+        self.claims[claim] = OpenAttempt(self.last, job.may_retry(firing.attempt))
         return self.last
 
     def finish(self, claim: str, outcome: Outcome, now_ms: int, error: str = "") -> Attempt:

@@ -12,7 +12,7 @@ from functools import partial
 
 from ...client.clerk import AsyncClerk
 from ...client.errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
-from ...client.lease import AsyncLease
+from ...client.lease import AsyncLease, state_of
 from ...client.link import drive
 from ...client.recipes.base import is_sharded
 from ...client.recipes.common import LeaseHolder, deadline_after
@@ -25,7 +25,7 @@ from ...kv.commands.transaction import Compare
 from ...platforms.clocks import monotonic
 from ..common import process_name, seconds_until
 from ..reads import read_clock
-from ..runners.calls import Call, Failure, RunArgument, UnusableFunction
+from ..runners.calls import SAW_LOSS, Call, Failure, RunArgument, UnusableFunction
 from ..runners.inline import AsyncInlineRunner
 from ..runners.process import AsyncProcessRunner, AsyncRunner
 from ..runners.stacks import STACK_WAIT_S
@@ -44,6 +44,9 @@ _running_for = ContextVar[object]("kvorum_scheduler", default=None)
 
 class AsyncRun(LeaseHolder[AsyncLease]):
     """One attempt at one firing of a scheduled job, which the job's function receives.
+
+    Once `is_lost` has been True, or `check` has raised, the attempt ends as lost, whether the
+    function then returns or raises.
 
     Attributes:
         name: The job's name.
@@ -238,11 +241,7 @@ class AsyncJobRunner:
         try:
             await self._wait_for(outcome, deadline)
             if outcome.done():
-                failure = outcome.result()
-                # A function that blocks this process can return before its time limit is noticed.
-                if failure is None and monotonic() >= deadline:
-                    failure = Failure.overdue(job.time_limit_s)
-                await self._report(run, claim, failure)
+                await self._conclude(job, run, claim, outcome.result(), deadline)
                 return
             if deadline <= self._abort_at:
                 failure = Failure.overdue(job.time_limit_s, await runner.stack())
@@ -285,10 +284,27 @@ class AsyncJobRunner:
         finally:
             self._supervisors.remove(wakeups)
 
+    async def _conclude(
+        self, job: Definition, run: AsyncRun, claim: str, failure: Failure | None, deadline: float
+    ) -> None:
+        """End an attempt whose function has returned or failed."""
+        is_interrupt = failure is not None and failure.is_interrupt
+        # A function that blocks this process can return before its time limit is noticed.
+        if monotonic() >= deadline:
+            await self._report(run, claim, failure or Failure.overdue(job.time_limit_s))
+        # The claim may still exist after `is_lost`, because a new leader renews all leases.
+        # Recording an outcome would then drop the work that the function has left unfinished.
+        elif state_of(run.lease).was_reported_lost and not is_interrupt:
+            is_repeated = job.may_retry(run.attempt)
+            event = "was lost" if is_repeated else "was lost, and the firing is not repeated"
+            _log_failure(run, failure or SAW_LOSS, event)
+            await _abandon(run.lease)
+        else:
+            await self._report(run, claim, failure)
+
     async def _report(self, run: AsyncRun, claim: str, failure: Failure | None) -> None:
         if failure:
-            attempt = f"attempt {run.attempt} at the firing {run.scheduled_at}"
-            failure.log(attempt, f"of scheduled job {run.name!r} has failed")
+            _log_failure(run, failure, "has failed")
         await self._finish(run, claim, failure.summary if failure else "")
 
     async def _finish(self, run: AsyncRun, claim: str, failure: str) -> None:
@@ -315,6 +331,11 @@ class AsyncJobRunner:
                 if is_hopeless or (self.is_stopping and monotonic() >= give_up_at):
                     return
                 await asyncio.sleep(RETRY_S)
+
+
+def _log_failure(run: AsyncRun, failure: Failure, event: str) -> None:
+    attempt = f"attempt {run.attempt} at the firing {run.scheduled_at}"
+    failure.log(attempt, f"of scheduled job {run.name!r} {event}")
 
 
 async def _abandon(lease: AsyncLease) -> None:

@@ -39,6 +39,7 @@ class JobAttempt:
 
     Attributes:
         failing_change: The change that counts this attempt as failed, once there is one.
+        losing_change: The change that counts this attempt as lost, once there is one.
     """
 
     def __init__(
@@ -49,6 +50,7 @@ class JobAttempt:
         time_limit: float,
     ) -> None:
         self.failing_change: JobChange | None = None
+        self.losing_change: JobChange | None = None
         self._clerk = clerk
         self._claimer = claimer
         self._tickets = claimer.tickets
@@ -59,6 +61,7 @@ class JobAttempt:
         self._is_finished = False
         self._is_aborted = False
         self._was_done_called = False
+        self._was_reported_lost = False
         self._unconfirmed_completions = 0
         # The change that `fail` or `requeue` has sent, until the cluster confirms it.
         self._unconfirmed_change: JobChange | None = None
@@ -67,13 +70,15 @@ class JobAttempt:
     # For the job
 
     def state(self) -> str:
-        """Return "claimed", "finished" or "lost"."""
+        """Return "claimed", "finished" or "lost", and remember a loss that it has reported."""
         if self._is_finished:
             return "finished"
-        return "lost" if self._is_overdue or self._claim.lease.is_lost else "claimed"
+        if self._is_overdue or self._claim.lease.is_lost:
+            self._was_reported_lost = True
+        return "lost" if self._was_reported_lost else "claimed"
 
     def peek_state(self) -> str:
-        """Like `state`, but without giving up a lease that may still be renewed."""
+        """Like `state`, but without giving up the attempt, or a lease that may still be renewed."""
         if self._is_finished:
             return "finished"
         return "claimed" if self._is_claimed else "lost"
@@ -115,6 +120,12 @@ class JobAttempt:
         # A forked child must not end an attempt that belongs to its parent.
         if self._is_finished or not self._process.is_current:
             return
+        if self._must_end_as_lost and not is_interrupt:
+            with suppress(KvorumError):  # the claim expires instead, which is a loss too
+                self._release(self._count_as_lost())
+            if error is None:
+                raise LeaseExpired(f"the claim on job {self._id!r} was lost")
+            return
         try:
             if self._has_succeeded(error):
                 self.done(())
@@ -135,16 +146,22 @@ class JobAttempt:
         """
         self._owns_lease = True
 
-    def conclude(self, error: str | None) -> JobChange | None:
+    def conclude(self, failure: Failure | None) -> JobChange | None:
         """Return the change that ends the attempt after its handler has returned or failed.
 
         The result is None if the handler has already ended the attempt itself.
         """
+        is_confirmed = self._is_finished and self._unconfirmed_change is None
+        is_interrupt = failure is not None and failure.is_interrupt
+        if self._must_end_as_lost and not (is_confirmed or is_interrupt):
+            self._is_finished = True
+            return self._count_as_lost()
         if self._is_finished:
             return self.abort(None)
         if self._is_overdue:
             return self.abort(Failure.overdue(self._time_limit).details)
         self._is_finished = True
+        error = failure.details if failure else None
         if self._has_succeeded(error):
             return JobChange(self._claim.key, None)
         return self._count_as_failed(error or COMPLETION_FAILED)
@@ -166,8 +183,12 @@ class JobAttempt:
 
     @property
     def makes_dead_letter(self) -> bool:
-        """Whether this was the last attempt, and its failure still decides what happens next."""
-        if self._unconfirmed_completions or not state_of(self._claim.lease).is_valid:
+        """Whether this was the last attempt, and its end still decides what happens next."""
+        if self._unconfirmed_completions:
+            return False
+        if self.losing_change:  # if the lease has expired, a survey makes the same change
+            return self.losing_change.is_dead
+        if not state_of(self._claim.lease).is_valid:
             return False
         return self.failing_change is not None and self.failing_change.is_dead
 
@@ -178,6 +199,17 @@ class JobAttempt:
     @property
     def _is_overdue(self) -> bool:
         return self._is_aborted or monotonic() >= self._deadline
+
+    @property
+    def _must_end_as_lost(self) -> bool:
+        """Whether the handler may have left its work unfinished, because it has seen `is_lost`.
+
+        The claim may still exist, because a new leader renews all leases. Completing the job would
+        then drop that work.
+        """
+        # A worker ends an overdue attempt itself. After `take`, being overdue is a loss.
+        is_ended_by_worker = self._is_overdue and not self._owns_lease
+        return self._was_reported_lost and not is_ended_by_worker
 
     @property
     def _is_claimed(self) -> bool:
@@ -226,6 +258,10 @@ class JobAttempt:
     def _count_as_failed(self, error: str) -> JobChange:
         self.failing_change = self._tickets.fail(self._claim.key, error)
         return self.failing_change
+
+    def _count_as_lost(self) -> JobChange:
+        self.losing_change = self._tickets.recover(self._claim.key)
+        return self.losing_change
 
     def _has_succeeded(self, error: str | None) -> bool:
         # After a failed `done`, completing the job would lose that call's writes.

@@ -35,6 +35,9 @@ class Job(ProcessLocal, Generic[V]):
     has failed if the block raises an exception, or its own call of `done` has failed. After a
     cancellation or Ctrl-C, the job is requeued. The handler of `work` needs no such block.
 
+    If `is_lost` has reported a loss, the attempt ends as lost instead of completing or failing. The
+    block then raises `LeaseExpired`, unless it is already raising an exception.
+
     Attributes:
         id: The job's ID, which is the same in all attempts.
         attempt: 1, plus the number of attempts that have failed.
@@ -57,7 +60,11 @@ class Job(ProcessLocal, Generic[V]):
 
     @property
     def is_lost(self) -> bool:
-        """Whether this attempt has ended, or another worker may have claimed the job."""
+        """Whether this attempt has ended, or another worker may have claimed the job.
+
+        Once this has reported a loss, the attempt ends as lost, whether the handler then returns or
+        raises. Only a `done`, `fail` or `requeue` that succeeds ends it otherwise.
+        """
         return self._attempt.state() != "claimed"
 
     def check(self) -> None:

@@ -31,7 +31,14 @@ from ....kv.clerk import op
 from ....kv.clerk.op.values import to_seconds
 from ....platforms.clocks import monotonic
 from ...runners._sync.process import ProcessRunner, Runner
-from ...runners.calls import Call, Failure, JobArgument, UnusableFunction, check_not_importing
+from ...runners.calls import (
+    SAW_LOSS,
+    Call,
+    Failure,
+    JobArgument,
+    UnusableFunction,
+    check_not_importing,
+)
 from ...runners.inline import InlineRunner
 from ...runners.signals import can_handle_signals, stopping_on_signals
 from ...wakeups import Wakeups
@@ -287,8 +294,10 @@ class WorkerLoops:
         if not may_start:
             self._end(claim, attempt.abort(None))
             return True
-        change = attempt.conclude(failure.details if failure else None)
-        if failure is None and change and change.error:  # for example, it has returned too late
+        change = attempt.conclude(failure)
+        if failure is None and attempt.losing_change:
+            failure = SAW_LOSS
+        elif failure is None and change and change.error:  # for example, it has returned too late
             failure = Failure.of(change.error)
         try:  # log first, because a stopping worker may exit as soon as the job has ended
             if failure:
@@ -304,14 +313,16 @@ class WorkerLoops:
 
     def _log_failure(self, running: _Running, failure: Failure) -> None:
         claim, attempt, _ = running
-        if attempt.makes_dead_letter:
-            event = "has failed, and the job is now a dead letter"
+        if attempt.losing_change:
+            event = "was lost"
         elif attempt.failing_change:
             event = "has failed"
         elif failure.is_clean_exit:
             return
         else:
             event = "had already ended, but its handler did not return"
+        if attempt.makes_dead_letter:
+            event += ", and the job is now a dead letter"
         subject = f"attempt {claim.ticket.failures + 1} of job {claim.ticket.id.decode()!r}"
         failure.log(subject, f"in queue {self._claimer.tickets.queue_name!r} {event}")
 

@@ -14,7 +14,7 @@ from functools import partial
 from ....client._sync.clerk import Clerk
 from ....client._sync.link import drive
 from ....client.errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
-from ....client.lease import Lease
+from ....client.lease import Lease, state_of
 from ....client.recipes._sync.base import is_sharded
 from ....client.recipes.common import LeaseHolder, deadline_after
 from ....client.watch import Watch
@@ -27,7 +27,7 @@ from ....platforms.clocks import monotonic
 from ..._sync.reads import read_clock
 from ...common import process_name, seconds_until
 from ...runners._sync.process import ProcessRunner, Runner
-from ...runners.calls import Call, Failure, RunArgument, UnusableFunction
+from ...runners.calls import SAW_LOSS, Call, Failure, RunArgument, UnusableFunction
 from ...runners.inline import InlineRunner
 from ...runners.stacks import STACK_WAIT_S
 from ...wakeups import Wakeups
@@ -45,6 +45,9 @@ _running_for = ContextVar[object]("kvorum_scheduler", default=None)
 
 class Run(LeaseHolder[Lease]):
     """One attempt at one firing of a scheduled job, which the job's function receives.
+
+    Once `is_lost` has been True, or `check` has raised, the attempt ends as lost, whether the
+    function then returns or raises.
 
     Attributes:
         name: The job's name.
@@ -237,11 +240,7 @@ class JobRunner:
         try:
             self._wait_for(outcome, deadline)
             if outcome.done():
-                failure = outcome.result()
-                # A function that blocks this process can return before its time limit is noticed.
-                if failure is None and monotonic() >= deadline:
-                    failure = Failure.overdue(job.time_limit_s)
-                self._report(run, claim, failure)
+                self._conclude(job, run, claim, outcome.result(), deadline)
                 return
             if deadline <= self._abort_at:
                 failure = Failure.overdue(job.time_limit_s, runner.stack())
@@ -284,10 +283,27 @@ class JobRunner:
         finally:
             self._supervisors.remove(wakeups)
 
+    def _conclude(
+        self, job: Definition, run: Run, claim: str, failure: Failure | None, deadline: float
+    ) -> None:
+        """End an attempt whose function has returned or failed."""
+        is_interrupt = failure is not None and failure.is_interrupt
+        # A function that blocks this process can return before its time limit is noticed.
+        if monotonic() >= deadline:
+            self._report(run, claim, failure or Failure.overdue(job.time_limit_s))
+        # The claim may still exist after `is_lost`, because a new leader renews all leases.
+        # Recording an outcome would then drop the work that the function has left unfinished.
+        elif state_of(run.lease).was_reported_lost and not is_interrupt:
+            is_repeated = job.may_retry(run.attempt)
+            event = "was lost" if is_repeated else "was lost, and the firing is not repeated"
+            _log_failure(run, failure or SAW_LOSS, event)
+            _abandon(run.lease)
+        else:
+            self._report(run, claim, failure)
+
     def _report(self, run: Run, claim: str, failure: Failure | None) -> None:
         if failure:
-            attempt = f"attempt {run.attempt} at the firing {run.scheduled_at}"
-            failure.log(attempt, f"of scheduled job {run.name!r} has failed")
+            _log_failure(run, failure, "has failed")
         self._finish(run, claim, failure.summary if failure else "")
 
     def _finish(self, run: Run, claim: str, failure: str) -> None:
@@ -314,6 +330,11 @@ class JobRunner:
                 if is_hopeless or (self.is_stopping and monotonic() >= give_up_at):
                     return
                 time.sleep(RETRY_S)
+
+
+def _log_failure(run: Run, failure: Failure, event: str) -> None:
+    attempt = f"attempt {run.attempt} at the firing {run.scheduled_at}"
+    failure.log(attempt, f"of scheduled job {run.name!r} {event}")
 
 
 def _abandon(lease: Lease) -> None:
