@@ -23,6 +23,7 @@ from ..concurrency.forks import after_fork, current_process
 from ..concurrency.tasks import start_task
 from ..concurrency.threads import (
     current_domain,
+    for_finalizer,
     new_wakeups,
     park_if_forked,
     start_thread,
@@ -277,6 +278,11 @@ class BaseWatch(ProcessLocal, Generic[V]):
         self._finalizer = weakref.finalize(self, close)
         self._finalizer.atexit = False  # the application's exit handlers may still use the watch
 
+    def _close_from_finalizer(self) -> None:
+        """Like `close`, but safe in any thread, whichever locks it holds."""
+        self._is_closed = True
+        self._finalizer()
+
     def _pop_event(self) -> Event[V]:
         # An event stays queued while it is decoded, so that an interruption does not lose it.
         event: Event[Any] = self._events[0]
@@ -444,7 +450,7 @@ class Watch(BaseWatch[V]):
 
     def _connect(self) -> None:
         self._calls = _ThreadCalls(self._transport, self._loop, self._space)
-        self._close_when_dropped(self._calls.close)
+        self._close_when_dropped(for_finalizer(self._calls.close))
 
 
 _resume_in_child: dict[Watch[Any], Callable[[], None]] = {}

@@ -145,10 +145,32 @@ def new_poll() -> "select.poll":
 
 
 def new_wakeups() -> "queue.SimpleQueue[None]":
-    """Return a queue that blocks only the calling thread, and that any thread may put into."""
+    """Return a queue that blocks only the calling thread, and that any thread may put into.
+
+    A finalizer must do so through `for_finalizer`.
+    """
     name = "_PySimpleQueue" if is_green() else "SimpleQueue"  # the former uses the patched locks
     wakeups: queue.SimpleQueue[None] = _native(queue, name)()
     return wakeups
+
+
+def for_finalizer(function: Callable[[], None]) -> Callable[[], None]:
+    """Wrap a function that puts into the caller's queues, so that a finalizer can call it.
+
+    Under gevent, a queue from `new_wakeups` has a lock that is not reentrant. A finalizer that runs
+    while its greenlet holds that lock would wait for ever, and Python would never collect garbage
+    again. The wrapper therefore leaves the call to a new greenlet in this domain.
+    """
+    if not (is_green() and "gevent.monkey" in sys.modules):
+        return function
+    gevent = sys.modules["gevent"]
+    hub = gevent.get_hub()  # the finalizer may run on a native thread that runs no greenlets
+
+    def call_soon() -> None:
+        if hub.loop is not None:  # otherwise this domain has ended
+            hub.loop.run_callback_threadsafe(gevent.spawn, function)
+
+    return call_soon
 
 
 def wait_for_wakeup(wakeups: "queue.SimpleQueue[T]", timeout: float | None) -> T | None:

@@ -42,9 +42,6 @@ class _Mirror(BaseMirror):
     ) -> None:
         super().__init__(clerk._link, prefix, inherited)  # noqa: SLF001 - not for applications
         self._clerk = clerk
-        # async-only: begin
-        self._event_loop = asyncio.get_running_loop()
-        # async-only: end
 
     async def start(self) -> Self:
         await drive(self.contents.load(), self._clerk.call)
@@ -64,14 +61,6 @@ class _Mirror(BaseMirror):
             await drive(self.contents.load(RELOAD_S), self._clerk.call)
         AsyncGroup().spawn(self._follow, "kvorum-cache")
         return self
-
-    def _stop_from_finalizer(self) -> None:
-        # async-only: begin
-        if self._process.is_current:
-            with suppress(RuntimeError):  # the event loop is closed
-                self._event_loop.call_soon_threadsafe(self.stop)
-        # async-only: end
-        # sync-only: self.stop()  # closing a blocking watch takes no lock, and does not wait
 
     async def _follow(self) -> None:
         try:

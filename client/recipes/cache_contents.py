@@ -202,7 +202,9 @@ class BaseMirror:
 
     def _stop_from_finalizer(self) -> None:
         """Like `stop`, but safe in any thread, whichever locks it holds."""
-        raise NotImplementedError
+        self.stop_reason = self.stop_reason or "the cache is closed"
+        if self._watch is not None and self._process.is_current:
+            self._watch._close_from_finalizer()  # noqa: SLF001 - not for applications
 
 
 class BaseCache(ProcessLocal, Mapping[Any, V]):

@@ -53,6 +53,36 @@ ClerkActor._on_submit = lambda *_: signal.raise_signal(signal.SIGTERM)
 db.get("key")
 """
 
+COLLECT_INSIDE_A_QUEUE = """
+from gevent import monkey; monkey.patch_all()
+import faulthandler, gc, sys, threading, time, gevent, kvorum
+
+faulthandler.dump_traceback_later(60, exit=True)
+gc.disable()
+db = kvorum.open("data", timeout=60)
+if sys.argv[1] == "cache":
+    resource = db.cache("flags/").open()
+    while resource._mirror._watch is None:
+        time.sleep(0.01)
+    calls = resource._mirror._watch._calls
+else:
+    resource = db.watch("flags/")
+    calls = resource._calls
+    while not calls._wakeups.empty():
+        calls._wakeups.get()
+cycle = [resource]
+cycle.append(cycle)
+del resource, cycle
+
+if sys.argv[2] == "greenlet":
+    with calls._wakeups._count._cond:
+        gc.collect()
+else:
+    gevent.get_hub().threadpool.apply(gc.collect)
+while not calls.is_closed or any(each.name == "kvorum-cache" for each in threading.enumerate()):
+    time.sleep(0.01)
+"""
+
 
 @pytest.fixture(scope="module")
 def db():
@@ -84,6 +114,15 @@ def test_calls_block_only_their_own_greenlet(steps):
 @pytest.mark.usefixtures("db")
 def test_a_signal_handler_that_interrupts_the_clerks_greenlet_exits_the_process():
     assert subprocess.call([sys.executable, "-c", EXIT_IN_A_GREENLET], timeout=120) == 7
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("db")
+@pytest.mark.parametrize("collector", ["greenlet", "native thread"])
+@pytest.mark.parametrize("resource", ["cache", "watch"])
+def test_a_dropped_resource_is_closed_wherever_the_collector_runs(resource, collector):
+    command = [sys.executable, "-c", COLLECT_INSIDE_A_QUEUE, resource, collector]
+    assert subprocess.call(command, timeout=120) == 0
 
 
 @pytest.mark.slow

@@ -63,9 +63,6 @@ class _Mirror(BaseMirror):
         Group().spawn(self._follow, "kvorum-cache")
         return self
 
-    def _stop_from_finalizer(self) -> None:
-        self.stop()  # closing a blocking watch takes no lock, and does not wait
-
     def _follow(self) -> None:
         try:
             while not self.stop_reason:
