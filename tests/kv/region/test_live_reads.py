@@ -1,5 +1,7 @@
 """A read that fits in one slice sees one state, whichever commands it contains."""
 
+from typing import Any
+
 import pytest
 
 from kvorum.kv.clerk import op
@@ -7,7 +9,7 @@ from kvorum.kv.clerk.op.admin import record_backup, remember_backup, set_alarm
 from kvorum.kv.commands import COMMANDS, OPCODE, TRANSACTION, encode
 from kvorum.kv.commands.spec import Kind
 from kvorum.kv.region.shared import SLICE_STEPS
-from kvorum.messages.client import STALE, ReadRequest
+from kvorum.messages.client import STALE, ReadRequest, ReadResponse
 from kvorum.messages.history import NotInMemory
 from kvorum.messages.meta import NOSPACE
 from tests.kv.commands.examples import GOLDEN
@@ -67,7 +69,8 @@ class ColdCache:
 
 def just_written(*, is_cold):
     """Return a cluster whose scans give way, because it has just applied a write."""
-    cluster = DirectCluster(SLICED_LIMITS._replace(slice_steps=SLICE_STEPS), LAYOUT)
+    limits = SLICED_LIMITS._replace(slice_steps=SLICE_STEPS, value_bytes_max=10_000)
+    cluster = DirectCluster(limits, LAYOUT)
     fill(cluster.node.store, {b"scanned/%04d" % number: b"" for number in range(SLICE_STEPS // 4)})
     cluster.turn_ms = 0
     cluster.call(op.grant(600, lease=LEASE))
@@ -115,3 +118,31 @@ def test_any_other_read_may_pause_and_misses_the_writes_meanwhile(name, is_cold,
         return response.values
 
     assert read(CHANGES) == read([])
+
+
+RANGES_MAX, KEYS_MAX, VALUE_BYTES_MAX = 5, 100, 512 * 1024
+"""The size of a transaction that docs/guarantees.md promises to be atomic."""
+
+RANGE_READS = {
+    "count": lambda prefix: op.txn(then=[op.count(prefix)]),
+    "page": lambda prefix: op.txn(then=[op.page(prefix, prefix + "~")]),
+    "sort": lambda prefix: op.txn(then=[op.sort(prefix, by="value", reverse=True)]),
+    "compare": lambda prefix: op.txn([op.value(start=prefix, end=prefix + "~") != "other"]),
+}
+
+
+@pytest.mark.parametrize("is_flushed", [False, True], ids=["memtable", "disk"])
+@pytest.mark.parametrize("kind", RANGE_READS)
+def test_a_transaction_of_the_promised_size_reads_a_lease_without_a_pause(kind, is_flushed):
+    cluster = just_written(is_cold=False)
+    prefixes = [f"range{number}/" for number in range(RANGES_MAX)]
+    value = bytes(VALUE_BYTES_MAX // KEYS_MAX)
+    for number in range(KEYS_MAX - 2):  # the other two are the lease and its key
+        cluster.call(op.put(f"{prefixes[number % RANGES_MAX]}{number}", value))
+    if is_flushed:
+        cluster.flush()
+    reads: list[Any] = [*map(RANGE_READS[kind], prefixes), op.time_to_live(LEASE)]
+    request = ReadRequest(1, STALE, (encode(op.txn(then=reads).command),))
+
+    ((_, response),) = cluster.node.send(b"reader", request)
+    assert isinstance(response, ReadResponse) and not cluster.node.region.reads.paused
