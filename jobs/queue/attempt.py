@@ -117,13 +117,12 @@ class AsyncJobAttempt:
     async def leave_block(self, error: str | None, *, is_interrupt: bool) -> None:
         """End the attempt after the job's block, which has raised `error` unless that is None."""
         # A forked child must not end an attempt that belongs to its parent.
-        if self._is_finished or not self._process.is_current:
+        if not self._process.is_current:
             return
         if self._must_end_as_lost and not is_interrupt:
-            with suppress(KvorumError):  # the claim expires instead, which is a loss too
-                await self._release(self._count_as_lost())
-            if error is None:
-                raise LeaseExpired(f"the claim on job {self._id!r} was lost")
+            await self._leave_as_lost(is_raising=error is not None)
+            return
+        if self._is_finished:
             return
         try:
             if self._has_succeeded(error):
@@ -150,9 +149,8 @@ class AsyncJobAttempt:
 
         The result is None if the handler has already ended the attempt itself.
         """
-        is_confirmed = self._is_finished and self._unconfirmed_change is None
         is_interrupt = failure is not None and failure.is_interrupt
-        if self._must_end_as_lost and not (is_confirmed or is_interrupt):
+        if self._must_end_as_lost and not is_interrupt:
             self._is_finished = True
             return self._count_as_lost()
         if self._is_finished:
@@ -208,7 +206,12 @@ class AsyncJobAttempt:
         """
         # A worker ends an overdue attempt itself. After `take`, being overdue is a loss.
         is_ended_by_worker = self._is_overdue and not self._owns_lease
-        return self._was_reported_lost and not is_ended_by_worker
+        return self._was_reported_lost and not (is_ended_by_worker or self._has_ended)
+
+    @property
+    def _has_ended(self) -> bool:
+        """Whether the attempt is finished, and no `fail` or `requeue` of it is unconfirmed."""
+        return self._is_finished and self._unconfirmed_change is None
 
     @property
     def _is_claimed(self) -> bool:
@@ -254,6 +257,14 @@ class AsyncJobAttempt:
         has_rival = self._is_aborted or self._is_finished or self._unconfirmed_completions > 1
         return lease_check.succeeded and not has_rival
 
+    async def _leave_as_lost(self, *, is_raising: bool) -> None:
+        # Without a confirmed write, the claim expires instead, which is a loss too.
+        if not self._is_finished:
+            with suppress(KvorumError):
+                await self._release(self._count_as_lost())
+        if not is_raising:
+            raise LeaseExpired(f"the claim on job {self._id!r} was lost")
+
     def _count_as_failed(self, error: str) -> JobChange:
         self.failing_change = self._tickets.fail(self._claim.key, error)
         return self.failing_change
@@ -288,5 +299,4 @@ class AsyncJobAttempt:
 
     def _free_lease(self) -> None:
         if self._owns_lease:
-            holds_no_job = self._is_finished and self._unconfirmed_change is None
-            self._claimer.close(is_reusable=holds_no_job)
+            self._claimer.close(is_reusable=self._has_ended)

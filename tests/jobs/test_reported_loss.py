@@ -273,12 +273,16 @@ def test_a_block_that_has_not_looked_completes_its_job(clerk, outage):
     assert not any(queue.counts())
 
 
-def test_a_block_reports_the_loss_while_the_outage_lasts(cluster, clerk, outage):
+@pytest.mark.parametrize("tries_to_requeue", [False, True])
+def test_a_block_reports_the_loss_while_the_outage_lasts(cluster, clerk, outage, tries_to_requeue):
     with cluster.clerk(timeout=30) as db:
         job = take_overdue(Queue(db, "jobs", ttl=TTL_S), outage)
         Trial(clerk, Fault(Unavailable, requests=100), position=0).attach(db)
-        with pytest.raises(LeaseExpired), job:
+        with pytest.raises(LeaseExpired), job:  # noqa: PT012
             assert job.is_lost
+            if tries_to_requeue:
+                with pytest.raises(Unavailable):
+                    job.requeue()
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
