@@ -13,6 +13,7 @@ from ..client import (
     DiskFull,
     Item,
     NoSuchSpace,
+    OutcomeUnknown,
     Overloaded,
     PermissionDenied,
     Request,
@@ -84,7 +85,8 @@ class Backup:
     Attributes:
         header: Which cluster is backed up, and when.
         is_remembered: Whether the cluster has added the backup to its list. A completely full disk
-            prevents that, and later backups then do not have this one in their past.
+            prevents that, and later backups then do not have this one in their past. It is None
+            if that write has had no result, as when the disks of all followers are full.
         lacks_users: Whether users and roles are left out, because the client cannot read them.
         missing_spaces: The spaces that were to be excluded, but do not exist.
     """
@@ -277,11 +279,13 @@ class Backup:
         return tuple(entries)
 
 
-def _remember(clerk: Clerk, header: BackupHeader) -> bool:
+def _remember(clerk: Clerk, header: BackupHeader) -> bool | None:
     try:
         clerk.call(remember_backup(header.id, header.time_ms))
     except DiskFull:
         return False
+    except (OutcomeUnknown, Overloaded, Unavailable):
+        return None  # if reads fail too, the next one ends the backup
     return True
 
 

@@ -65,10 +65,24 @@ CANNOT_REMEMBER = (
     " or use `kvorum backup create FILE`, with a file outside the scheduled backups' location"
 )
 
+NO_RESULT = (
+    "the write that adds a backup to the cluster's list has had no result, perhaps because the"
+    " followers' disks are full. See `kvorum status`, or use `kvorum backup create FILE`, with a"
+    " file outside the scheduled backups' location"
+)
+
+_KEEP_APART = (
+    "The file can be restored, but keep it out of the scheduled backups' location: after the next"
+    " backup, a restore from there could not tell which file is the newest"
+)
+
 NOT_REMEMBERED = (
-    "the cluster's disk is completely full, so it does not remember this backup. The file can be"
-    " restored, but keep it out of the scheduled backups' location: after the next backup, a"
-    " restore from there could not tell which file is the newest"
+    f"the cluster's disk is completely full, so it does not remember this backup. {_KEEP_APART}"
+)
+
+MAYBE_NOT_REMEMBERED = (
+    "the cluster may not remember this backup, because a write has had no result: see `kvorum"
+    f" status`. {_KEEP_APART}"
 )
 
 _fast_option = click.option(
@@ -207,7 +221,7 @@ def run(
     def start(clerk: Clerk) -> Backup:
         job = Backup(clerk, list(map(os.fsencode, without)), fast=fast)
         if not job.is_remembered:  # such files would pile up, and stop restores from the location
-            raise BackupError(CANNOT_REMEMBER)
+            raise BackupError(NO_RESULT if job.is_remembered is None else CANNOT_REMEMBER)
         return job
 
     def back_up_again() -> None:
@@ -315,6 +329,8 @@ def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: str) -> 
 
 
 def _record(job: Backup, clerk: Clerk) -> None:
+    if job.is_remembered is None:  # this write would time out too
+        return
     try:
         job.record(clerk)
     except KvorumError as error:
@@ -331,7 +347,7 @@ def _warn_of_limitations(job: Backup) -> None:
     if job.missing_spaces:
         warn(f"{_describe_missing(job)}. Check the names after --without")
     if not job.is_remembered:
-        warn(NOT_REMEMBERED)
+        warn(MAYBE_NOT_REMEMBERED if job.is_remembered is None else NOT_REMEMBERED)
     if job.lacks_users:
         warn(
             "the backup has no users or roles, and will not enable authentication when it is"

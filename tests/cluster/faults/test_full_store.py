@@ -14,6 +14,7 @@ import pytest
 
 import kvorum
 from kvorum import Clerk, Compacted, DiskFull, OutcomeUnknown, op
+from kvorum.actors.clerk import bulk
 from kvorum.backup.create import Backup
 from kvorum.backup.cut import retaining
 from kvorum.backup.file import BackupError, BackupReader
@@ -205,6 +206,52 @@ def test_only_a_manual_backup_succeeds_once_other_files_have_taken_the_reserve(
         assert "does not remember this backup" in capsys.readouterr().err
 
     assert not list(location.rglob("*.kvorum"))
+    with (tmp_path / "backup").open("rb") as file:
+        entries = [entry for block in BackupReader(file).blocks() for entry in block.items]
+    assert [(entry.key, entry.value) for entry in entries] == [(b"order", b"paid")]
+
+
+def test_a_manual_backup_succeeds_once_other_files_have_taken_the_followers_reserves(
+    make_cluster, tmp_path, capsys, monkeypatch
+):
+    def keep_filling(disk):
+        while not is_done.wait(0.02):
+            with suppress(OSError), (disk / "ballast").open("ab", buffering=0) as ballast:
+                while True:
+                    ballast.write(bytes(65_536))
+
+    def has_no_result() -> bool:
+        try:
+            clerk.delete("missing", timeout=3)
+        except OutcomeUnknown:
+            return True
+        return False
+
+    monkeypatch.setattr(bulk, "STALL_S", 10)
+    cluster = make_cluster(3, start=False, disk_reserve_bytes=RESERVE_BYTES, **PATIENT)
+    is_done = threading.Event()
+    with ExitStack() as stack:
+        disks = {
+            node: stack.enter_context(mounted(cluster.data(node), 64 * MIB)) for node in (1, 2, 3)
+        }
+        stack.callback(cluster.kill)
+        cluster.start()
+        clerk = stack.enter_context(Clerk(cluster.endpoints(), timeout=30))
+        clerk.create_space("sharded", sharded=True)
+        clerk.put("order", "paid")
+        for node in cluster.followers():
+            filler = threading.Thread(target=keep_filling, args=[disks[node]])
+            filler.start()
+            stack.callback(filler.join)
+        stack.callback(is_done.set)
+        until(has_no_result)
+
+        assert run("run", cluster, tmp_path / "scheduled", "--without", "sharded") == 1
+        assert "kvorum backup create" in capsys.readouterr().err
+        assert run("create", cluster, tmp_path, "--without", "sharded") == 0
+        warnings = capsys.readouterr().err
+        assert "may not remember this backup" in warnings and "metrics" not in warnings
+
     with (tmp_path / "backup").open("rb") as file:
         entries = [entry for block in BackupReader(file).blocks() for entry in block.items]
     assert [(entry.key, entry.value) for entry in entries] == [(b"order", b"paid")]
