@@ -12,15 +12,16 @@ NO_LEADER = (
     " the network between the peer ports."
 )
 
-_DISARM = "disarm it with `etcdctl alarm disarm`, or with `clerk.admin.set_alarm` in Python"
+_DISARM = "disarm it with `clerk alarm disarm`"
 
 NEAR_QUOTA = (
     "Delete keys, which `clerk du` helps to find, or raise storage.quota_bytes and restart the"
-    " nodes one at a time."
+    " nodes one at a time. Deleted keys count until their history is compacted, which"
+    " `clerk compact REVISION` does at once."
 )
 
 ALARMS = {
-    "NOSPACE": f"{NEAR_QUOTA} If the alarm stays, run `clerk compact REVISION`, and {_DISARM}.",
+    "NOSPACE": f"{NEAR_QUOTA} If the alarm stays after that, {_DISARM}.",
     "CORRUPT": (
         "A client has raised it, because damaged nodes repair themselves without an alarm. Find out"
         f" why, search the nodes' logs for `damaged` and `states differ`, and then {_DISARM}."

@@ -14,6 +14,7 @@ from ...kv.clerk.op.admin import compact as compact_request
 from ...kv.clerk.op.admin import list_regions, transfer_leadership
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
+from ...messages.meta import alarm_name
 from ..commands import Command, CommandError, Group
 from ..confirmation import confirm_whole_space
 from ..output import ExitCode, format_table, warn
@@ -210,6 +211,26 @@ def compact(session: CliSession, revision: int) -> None:
         session.clerk.admin.compact(revision)  # explains why the space cannot be compacted
     else:
         write(session, compact_request(revision), {})
+
+
+@click.group(cls=Group)
+def alarm() -> None:
+    """Disarm the alarms that `clerk status` reports."""
+
+
+@alarm.command(examples=["clerk alarm disarm"], exit_codes=WRITE_EXIT_CODES)
+@pass_session
+def disarm(session: CliSession) -> None:
+    """Disarm all active alarms. With authentication, this needs an administrator.
+
+    NOSPACE returns if the data and its history still exceed the quota, so first delete keys and
+    run `clerk compact`.
+    """
+    admin = session.clerk.admin
+    disarmed = [each for each in admin.alarms() if admin.set_alarm(*each, active=False)]
+    alarms = [{"alarm": alarm_name(kind), "member": member} for kind, member in disarmed]
+    lines = [f"disarmed {each['alarm']}\n" for each in alarms] or ["no alarm is active\n"]
+    session.finish(Result({"disarmed": alarms}, "".join(lines).encode()))
 
 
 @click.command(cls=Command, examples=["clerk move-leader 2"], exit_codes=WRITE_EXIT_CODES)

@@ -50,6 +50,7 @@ COMMANDS = {
     "status": "admin.status",
     "endpoint": "endpoint.endpoint",
     "compact": "admin.compact",
+    "alarm": "admin.alarm",
     "move-leader": "admin.move_leader",
 }
 

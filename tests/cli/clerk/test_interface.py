@@ -13,6 +13,7 @@ from kvorum.cli.clerk.main import main, root
 from kvorum.cli.commands import Command
 from kvorum.cli.output import ExitCode
 from kvorum.messages.access import USERS
+from kvorum.messages.meta import CORRUPT, NOSPACE
 from tests.cli.command_tree import leaf_commands
 
 
@@ -184,3 +185,15 @@ def test_administrative_commands_reach_the_cluster(run, clerk):
     clerk.put("compacted", "2")
     assert run("compaction", str(revision + 1))[0] == ExitCode.OK
     assert run("get", "compacted", "--rev", str(revision))[0] == ExitCode.FAILED
+
+
+@pytest.mark.usefixtures("bob")
+def test_alarm_disarm_ends_every_alarm_and_needs_a_login(run, clerk):
+    login = "--user", "bob:sesame"
+    with clerk.as_user(("bob", "sesame")) as bob:
+        bob.admin.set_alarm(NOSPACE, 1, active=True)
+        bob.admin.set_alarm(CORRUPT, 2, active=True)
+
+    assert run("alarm", "disarm")[0] == ExitCode.FAILED
+    assert run("alarm", "disarm", *login)[1] == b"disarmed NOSPACE\ndisarmed CORRUPT\n"
+    assert json.loads(run("alarm", "disarm", "--json", *login)[1]) == {"disarmed": []}

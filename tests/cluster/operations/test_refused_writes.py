@@ -54,8 +54,7 @@ def quota_reached(cluster: FragileCluster) -> Iterator[None]:
         assert "KvorumQuotaAlmostReached" in "".join(tools.alerts(cluster))
         clerk.delete_prefix("images/")
         clerk.admin.compact(clerk.revision)
-        for kind, member in clerk.admin.alarms():
-            clerk.admin.set_alarm(kind, member, active=False)
+        cluster.clerk_command("alarm", "disarm")
 
 
 @contextmanager
