@@ -16,6 +16,23 @@ groups:
           summary: "Cluster {{ $labels.job }} has no leader and cannot accept writes."
           action: "Run `kvorum status`, and start the nodes that are down."
 
+      - alert: KvorumLeaderUnreachable
+        expr: kvorum_leader_reachable == 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "The leader of {{ $labels.job }} does not answer {{ $labels.instance }} at its client address."
+          action: "Check that firewalls let clients reach that port. If you stop the leader, the others elect another."
+
+      - alert: KvorumVotersDisconnected
+        # Both voters must report it, or one of them is just down.
+        expr: count by (job, pair) (kvorum_voter_silence_seconds >= 30) > 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The voters {{ $labels.pair }} of {{ $labels.job }} cannot reach each other."
+          action: "`kvorum status` names them. Open the peer ports between them, and do not stop another node until then."
+
       - alert: KvorumQuorumAtRisk
         # No node is ready during a restore, which has its own alert.
         expr: >
@@ -159,7 +176,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Cluster {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota."
-          action: "Delete keys, which `clerk du` helps to find, or raise storage.quota_bytes."
+          action: "Delete keys, which `clerk du` helps to find, or raise storage.quota_bytes. Deleted keys count until their history is compacted."
 
       - alert: KvorumNoSpaceAlarm
         # The alarm may end by itself, once workers have drained their queues.
@@ -168,14 +185,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Cluster {{ $labels.job }} refuses new data, because the NOSPACE alarm is active."
-          action: "Delete keys, or raise storage.quota_bytes. If the alarm stays, compact and disarm it."
+          action: "Delete keys, or raise storage.quota_bytes. If the alarm stays, run `clerk compact` and `clerk alarm disarm`."
 
       - alert: KvorumAlarm
         expr: max by (job, alarm) (kvorum_alarm_active{alarm!="NOSPACE"}) == 1
         labels: {severity: critical}
         annotations:
           summary: "A client has raised the {{ $labels.alarm }} alarm of {{ $labels.job }}."
-          action: "Find out why, run `kvorum doctor`, and then `etcdctl alarm disarm`."
+          action: "Find out why, run `kvorum doctor`, and then `clerk alarm disarm`."
 
       - alert: KvorumRestoreUnfinished
         expr: max by (job) (kvorum_restore_unfinished) == 1

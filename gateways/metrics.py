@@ -126,6 +126,17 @@ GAUGES = (
     ),
     Definition("kvorum_raft_is_leader", "1 if this node is the leader.", "is_leader"),
     Definition("kvorum_raft_has_leader", "1 if this node knows of a leader.", "has_leader"),
+    Definition(
+        "kvorum_leader_reachable",
+        "1 if the leader has answered this follower at its client address. Absent on the leader.",
+        "leader_reachable",
+    ),
+    Definition(
+        "kvorum_voter_silence_seconds",
+        "For how long another voter has not answered this one. `pair` has both node IDs.",
+        "pair_silence_s_*",
+        "pair",
+    ),
     Definition("kvorum_raft_term", "Current Raft term.", "term"),
     Definition("kvorum_raft_voters", "Number of voting members.", "voters"),
     Definition("kvorum_raft_learners", "Number of learners (non-voting members).", "learners"),
@@ -340,7 +351,12 @@ def certificate_metrics(counters: Counters) -> Iterator[Metric]:
 
 def _status_counters(status: Status, health: NodeHealth) -> Counters:
     kinds = [kind for kind, _ in status.members]
-    return {
+    # Both voters use the same label, so that an alert can require the reports of both.
+    silences = {
+        f"pair_silence_s_{min(status.node, peer)}-{max(status.node, peer)}": seconds
+        for peer, seconds in health.peer_silences_s.items()
+    }
+    return silences | {
         # The alerts count the ready nodes towards the quorum, which needs no gateway.
         "ready": not readiness_problem(status, health, excluded=[ETCD_READINESS]),
         "is_leader": status.role == "leader",

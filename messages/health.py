@@ -90,6 +90,7 @@ class NodeHealth(NamedTuple):
     open_files: int | None
     open_files_max: int | None
     snapshot_bytes_received: int | None
+    peer_silences_s: Mapping[int, int]  # of each other voter, by node ID; only a voter reports them
 
     # The cluster's state, as far as this node has applied the log.
     alarms: tuple[str, ...]  # the names of the active kinds; empty if none was reported
@@ -124,6 +125,7 @@ def health_of(
         open_files=counters.get("open_files"),
         open_files_max=counters.get("open_files_max"),
         snapshot_bytes_received=counters.get("snapshot_bytes"),
+        peer_silences_s=_numbered(counters, "peer_silence_s_"),
         alarms=tuple(name for name in ALARMS if counters.get(f"alarm_{name.lower()}")),
         is_auth_enabled=_flag(counters, "auth_enabled"),
         backup_time_s=counters.get("backup_time_s"),

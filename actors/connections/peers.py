@@ -7,7 +7,7 @@ Connections are one-way: a response is sent on the responder's own outgoing sock
 
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from threading import Event
 
@@ -113,12 +113,31 @@ class PeerTransport:
         self._bulk_connections: dict[int, Dialer] = {}
         self._seeds = dict(endpoints)
         self._traffic = defaultdict[int, PeerTraffic](PeerTraffic)  # by node ID
+        self._silences_s: dict[int, float] = {}  # by server ID; replaced, and never changed
         self.set_endpoints({})
 
     def counters(self) -> CounterList:
         """Return the counters of the traffic with each node. Any thread may call this."""
         peers = self._traffic.copy().items()
-        return tuple(counter for node, traffic in peers for counter in traffic.counters(node))
+        counters = [counter for node, traffic in peers for counter in traffic.counters(node)]
+        for server, seconds in self._silences_s.items():
+            counters.append((f"peer_silence_s_{node_of(server)}", int(seconds)))
+        return tuple(counters)
+
+    def measure_silences(self, voters: Collection[int], interval_s: float) -> None:
+        """Note for how long each other voter has not answered. Call this every `interval_s`.
+
+        A silence grows by at most one interval per call. It therefore leaves out the time before
+        this node started, before both servers were voters, and while this process was paused.
+        """
+        now = time.monotonic()
+        others = set(voters) - {self._server} if self._server in voters else set()
+        silences = {}
+        for server in others:
+            previous = self._silences_s.get(server)
+            observed_s = 0 if previous is None else previous + interval_s
+            silences[server] = min(observed_s, now - self._traffic[node_of(server)].answered_at)
+        self._silences_s = silences
 
     def set_key(self, key: ClusterKey) -> bool:
         """Follow a rotation. Return True if that replaced the listener's socket."""

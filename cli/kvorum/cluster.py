@@ -80,7 +80,7 @@ def status(
     ):
         if watch:
             _watch(monitor, reader, is_live=is_live)
-        view = monitor.read()
+        view = monitor.read_settled()
         regions = reader.read_steady(view)
     if wants_json():
         print_json(screen.status_object(view, regions))

@@ -141,7 +141,8 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
     lines = filter(None, (*reasons, describe_silent(view.nodes), *slow, *config_differences(view)))
     warnings = [*_down_zone_lines(view), *_problem_lines(view), *_empty_node_lines(view)]
     warnings += [Text(line, "yellow") for line in lines]
-    warnings += [Text(f"{problem.detail}. {problem.fix}", "red") for problem in view.problems]
+    for problem in filter(None, [view.leader_problem, *view.problems]):
+        warnings.append(_problem_text(problem))
     if regions:
         warnings += region_status.warnings(regions)
     return Group(headline(view, regions), table(view, regions), *warnings, *_survival_line(view))
@@ -155,7 +156,7 @@ def _down_zone_lines(view: ClusterStatus) -> Iterator[Text]:
 
 def _empty_node_lines(view: ClusterStatus) -> Iterator[Text]:
     """Yield advice if nodes wait for a leader that cannot be elected without their data."""
-    if view.leader:
+    if view.leader or view.unreachable_leader:
         return
     if view.waiting & view.voters:
         yield Text(view.no_leader_advice, "red")
@@ -184,8 +185,12 @@ def _problem_lines(view: ClusterStatus) -> Iterator[Text]:
         for problem in node.problems:
             names_by_problem.setdefault(problem, []).append(node.name)
     for problem, names in names_by_problem.items():
-        colour = "yellow" if problem.is_warning else "red"
-        yield Text(f"{', '.join(names)}: {problem.detail}. {problem.fix}", colour)
+        yield _problem_text(problem, f"{', '.join(names)}: ")
+
+
+def _problem_text(problem: Problem, subject: str = "") -> Text:
+    colour = "yellow" if problem.is_warning else "red"
+    return Text(f"{subject}{problem.detail}. {problem.fix}", colour)
 
 
 def config_differences(view: ClusterStatus) -> Iterator[str]:
@@ -245,7 +250,7 @@ def leaderless_advice(view: ClusterStatus) -> Iterator[Text]:
 
     A live screen leaves this out, because it would appear during every election.
     """
-    if view.leader or not view.listed:
+    if view.leader or view.unreachable_leader or not view.listed:
         return
     is_explained = (
         view.waiting & view.voters
@@ -262,6 +267,8 @@ def headline(view: ClusterStatus, regions: RegionMap | None = None) -> Text:
         return Text.assemble((view.name, "bold"), "   ", "stopped")
     leader, term = view.leadership
     no_leader = "leader unknown" if view.silent else "no leader"
+    if view.unreachable_leader:
+        no_leader = f"leader {view.unreachable_leader.name} is unreachable"
     state = (f"leader {leader}, term {term}", "green") if leader else (no_leader, "yellow")
     up = sum(1 for node in view.members if node.report)
     count = f"{up} of {len(view.members)} nodes up"
@@ -314,15 +321,26 @@ def status_object(view: ClusterStatus, regions: RegionMap) -> dict[str, object]:
             "fatal": [domain._asdict() for domain in verdict.fatal],
             "message": f"the cluster {verdict.summary}",
         }
-    if alarms := view.latest_health.alarms:
-        status["alarms"] = list(alarms)
-    if view.closed_by:
-        status["importing" if view.closed_by == ClosedBy.IMPORT else "restoring"] = True
+    status |= _problem_fields(view)
     if not view.has_regions:
         return status
     for node, fields in zip(view.nodes, nodes, strict=True):
         fields.update(region_status.node_fields(regions, node.id))
     return status | {"regions": region_status.summary_fields(regions)}
+
+
+def _problem_fields(view: ClusterStatus) -> dict[str, object]:
+    """Return the JSON fields that are present only during a problem of the whole cluster."""
+    fields: dict[str, object] = {}
+    if view.unreachable_leader:
+        fields["unreachable_leader"] = view.unreachable_leader.name
+    if pairs := view.disconnected_voters:
+        fields["disconnected_voters"] = pairs
+    if alarms := view.latest_health.alarms:
+        fields["alarms"] = list(alarms)
+    if view.closed_by:
+        fields["importing" if view.closed_by == ClosedBy.IMPORT else "restoring"] = True
+    return fields
 
 
 def _table(view: ClusterStatus, regions: RegionMap | None, columns: Sequence[str]) -> Table:

@@ -3,6 +3,7 @@
 from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import combinations
 from typing import NamedTuple, Self
 
 from ...actors.clerk.poller import NodeReport, StatusPoller, latest_members
@@ -19,10 +20,13 @@ from ..target import TIMEOUT_S, parse_endpoints
 from .problems import (
     DISK_HUNG,
     INTERNAL_ERRORS,
+    SUPERSEDED,
     Problem,
     alarm_problem,
     closed_problem,
+    disconnected_voters_problem,
     node_problems,
+    unreachable_leader_problem,
 )
 from .status import Leadership, draining_nodes, is_from, leadership
 
@@ -30,6 +34,15 @@ POLL_INTERVAL_S = 0.1
 
 READ_TIMEOUT_S = 1.0
 """How long a check that needs only one node's status waits for those of the others."""
+
+ELECTION_MARGIN_S = 1.0
+"""The time allowed for the followers to vote and to report that, after their election timeout."""
+
+PEER_SILENCE_S = 30
+"""Two voters count as disconnected once both report this silence, as in KvorumVotersDisconnected.
+
+One report is not enough, because the other voter may be down, or may have just returned.
+"""
 
 SILENT = "not answering"
 """How commands describe a node that accepts connections, but has not responded in time."""
@@ -105,6 +118,7 @@ class ClusterStatus(NamedTuple):
     addresses: Mapping[int, NodeAddress]  # those known in full, also of removed nodes
     configured: Nodes = ()  # empty without a config
     listed_index: int = 0  # the applied index of the node that `listed` is from
+    unreachable_leader: NodeStatus | None = None  # others follow it, but it cannot be connected to
 
     @property
     def zones(self) -> dict[int, str]:
@@ -216,10 +230,34 @@ class ClusterStatus(NamedTuple):
 
     @property
     def problems(self) -> list[Problem]:
-        """The problems that belong to no single node: an unfinished restore, and alarms."""
+        """The problems that belong to no single node: a restore, alarms and broken links."""
         closed = closed_problem(self.closed_by)
-        alarms = list(map(alarm_problem, self.latest_health.alarms))
-        return [closed, *alarms] if closed else alarms
+        alarms = map(alarm_problem, self.latest_health.alarms)
+        return list(filter(None, [closed, *alarms, self.link_problem]))
+
+    @property
+    def disconnected_voters(self) -> list[tuple[str, str]]:
+        """The names of each two running voters that have long had no answer from each other."""
+
+        def misses(node: NodeStatus, other: NodeStatus) -> bool:
+            return self.health(node.id).peer_silences_s.get(other.id, 0) >= PEER_SILENCE_S
+
+        # The others ignore a node with an outdated directory, however good the network is.
+        nodes = [node for node in self.members if node.is_up and SUPERSEDED not in node.problems]
+        pairs = combinations(nodes, 2)
+        return [(one.name, two.name) for one, two in pairs if misses(one, two) and misses(two, one)]
+
+    @property
+    def link_problem(self) -> Problem | None:
+        """The warning about `disconnected_voters`, if there are any."""
+        pairs = [" and ".join(pair) for pair in self.disconnected_voters]
+        return disconnected_voters_problem("; ".join(pairs)) if pairs else None
+
+    @property
+    def leader_problem(self) -> Problem | None:
+        """What to say instead of "no leader", if there is an `unreachable_leader`."""
+        node = self.unreachable_leader
+        return unreachable_leader_problem(node.name, node.endpoint) if node else None
 
     @property
     def commit_index(self) -> int:
@@ -238,6 +276,8 @@ class ClusterStatus(NamedTuple):
     @property
     def no_leader_advice(self) -> str:
         """What to do if no leader responds. Only a lost majority can call for a recovery."""
+        if problem := self.leader_problem:
+            return f"{problem.detail}. {problem.fix.removesuffix('.')}"
         running = self.silent | (self.statuses.keys() - self.waiting)
         may_have_quorum = len(self.voters & running) >= self.quorum if self.listed else self.silent
         if may_have_quorum:
@@ -288,6 +328,14 @@ class ClusterStatus(NamedTuple):
         return max(0, self.commit_index - node.report.status.applied_index) if node.report else None
 
 
+class _MissingLeader(NamedTuple):
+    """A node that others follow, but that cannot be connected to. It may have just crashed."""
+
+    node: int
+    term: int
+    since: float
+
+
 class ClusterMonitor:
     """Polls the given nodes and all members that they list. A context manager without a thread.
 
@@ -335,6 +383,7 @@ class ClusterMonitor:
         self._encryption = encryption
         self._newest: dict[str, int] = {}  # the index of the member list in use, by cluster ID
         self._unconfigured: dict[int, NodeAddress] = {}
+        self._missing_leader: _MissingLeader | None = None
         self._update_endpoints()
 
     def __enter__(self) -> Self:
@@ -372,7 +421,7 @@ class ClusterMonitor:
             nodes.append(node)
         index, members = latest_members(node.report for node in nodes if node.report)
         configured = self._configured if self._has_config else ()
-        return ClusterStatus(
+        status = ClusterStatus(
             self._name,
             tuple(nodes),
             {member.node: member for member in members},
@@ -380,6 +429,7 @@ class ClusterMonitor:
             configured,
             index,
         )
+        return status._replace(unreachable_leader=self._track_missing_leader(status))
 
     def poll(
         self,
@@ -417,6 +467,14 @@ class ClusterMonitor:
             status = self.poll(processes=processes)
         return status
 
+    def read_settled(self) -> ClusterStatus:
+        """Like `read`, but wait until a crashed leader can be told from an unreachable one."""
+        status = self.read()
+        while self._missing_leader and not status.unreachable_leader:
+            self.poll()
+            status = self.read()
+        return status
+
     def can_connect(self, node: NodeAddress) -> bool:
         """Return whether the public key is known, or is not needed for this node."""
         return bool(self._encryption.trusted) or not self._encryption.covers(node.client)
@@ -431,6 +489,30 @@ class ClusterMonitor:
         if not may_respond or node.is_foreign or node.incompatibility:
             return False
         return not self.poller.is_overdue(node.endpoint)
+
+    def _track_missing_leader(self, status: ClusterStatus) -> NodeStatus | None:
+        """Return a leader that cannot be connected to, once that has outlasted an election."""
+        leader, term = status.leadership
+        followed = {each.leader for each in status.statuses.values() if each.term == term}
+        missing = (node for node in status.members if node.id in followed and self._is_cut(node))
+        node = next(missing, None)
+        if leader or node is None:
+            self._missing_leader = None
+            return None
+        known = self._missing_leader
+        if known is None or (known.node, known.term) != (node.id, term):
+            known = self._missing_leader = _MissingLeader(node.id, term, since=monotonic())
+        # The nodes report the shortest election timeout. The longest is usually twice that.
+        timeout_ms = status.latest_health.settings.election_timeout_ms or 0
+        election_s = 2 * timeout_ms / 1000 + ELECTION_MARGIN_S
+        return node if monotonic() - known.since >= election_s else None
+
+    def _is_cut(self, node: NodeStatus) -> bool:
+        """Return whether a node may be running, but does not even accept a connection."""
+        if not (self.poller.timeout_s and self.can_connect(node.address)):
+            return False  # this monitor cannot tell
+        has_reacted = node.report or node.is_silent or node.is_foreign or node.incompatibility
+        return node.state in {None, ChildState.RUNNING} and not has_reacted
 
     def _identify(self, address: NodeAddress, report: NodeReport | None) -> NodeStatus:
         if report is None:

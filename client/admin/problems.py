@@ -166,6 +166,33 @@ def alarm_problem(name: str) -> Problem:
     )
 
 
+def unreachable_leader_problem(name: str, endpoint: str) -> Problem:
+    """Describe a leader that the other nodes follow, but that cannot be connected to."""
+    return Problem(
+        check="leader",
+        detail=f"{name} leads, but does not respond from here at its client address {endpoint}",
+        fix=(
+            "Check that firewalls let clients reach that port, because the followers do not"
+            f" forward writes. If you stop {name}, the others elect another leader."
+        ),
+        readiness_check=None,
+    )
+
+
+def disconnected_voters_problem(pairs: str) -> Problem:
+    """Describe voters that are running, but do not answer each other."""
+    return Problem(
+        check="peer",
+        detail=f"these voters cannot reach each other: {pairs}",
+        fix=(
+            "Open the peer ports between them, in both directions. Until then, do not stop"
+            " another node, because the rest may be unable to elect a leader."
+        ),
+        readiness_check=None,
+        is_warning=True,
+    )
+
+
 def node_problems(health: NodeHealth) -> list[Problem]:
     """Return a node's problems, the most serious first."""
     problems = []

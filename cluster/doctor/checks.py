@@ -25,6 +25,7 @@ from ...client.admin.problems import (
     INTERNAL_ERRORS,
     SUPERSEDED,
     describe_expiry,
+    unreachable_leader_problem,
 )
 from ...config import Config, ConfigError
 from ...config.raft import raft_config
@@ -137,6 +138,9 @@ def _node(survey: Survey, node: NodeFacts) -> Finding:
         if node.has_internal_error:
             fix = INTERNAL_ERRORS.fix
         return finding(FAILED, f"connected but {SILENT} at {node.endpoint}", fix)
+    if node.is_unreachable_leader:
+        problem = unreachable_leader_problem(node.name, node.endpoint)
+        return finding(FAILED, f"no response at {node.endpoint}", problem.fix)
     if node.busy_ports:
         return finding(
             FAILED,
@@ -176,6 +180,8 @@ def _leader(survey: Survey) -> Finding:
     finding = partial(Finding, "leader", CLUSTER)
     if survey.leader:
         return finding(OK, f"{survey.leader.name} is the leader")
+    if survey.status and (problem := survey.status.leader_problem):
+        return finding(FAILED, problem.detail, problem.fix)
     if survey.is_new or not survey.can_connect:
         return finding(SKIPPED, "the cluster is not running yet" if survey.is_new else "unknown")
     for node in survey.nodes:
@@ -192,7 +198,8 @@ def _leader(survey: Survey) -> Finding:
 
 def _cluster_problems(survey: Survey) -> Iterator[Finding]:
     for problem in survey.status.problems if survey.status else ():
-        yield Finding(problem.check, CLUSTER, FAILED, problem.detail, problem.fix)
+        result = WARNING if problem.is_warning else FAILED
+        yield Finding(problem.check, CLUSTER, result, problem.detail, problem.fix)
 
 
 def _regions(survey: Survey) -> Iterator[Finding]:
@@ -291,7 +298,7 @@ def _peers(survey: Survey) -> Iterator[Finding]:
     if not findings and len(survey.nodes) > 1:
         yield Finding("peer", CLUSTER, SKIPPED, "needs a leader and a follower that respond")
     elif not is_node_host and len(survey.nodes) > 2:
-        detail = "links between followers can be checked only on their hosts"
+        detail = "round trips between followers can be measured only on their hosts"
         yield Finding("peer", CLUSTER, SKIPPED, detail)
 
 

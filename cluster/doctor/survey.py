@@ -36,6 +36,7 @@ class NodeFacts(NodeStatus):
     is_local: bool = False
     has_data: bool = False  # on this host
     is_member: bool = False
+    is_unreachable_leader: bool = False
     health: NodeHealth = NOT_REPORTED  # reported, or else found locally
     busy_ports: list[int] = field(default_factory=list)  # in use although the node is not running
     connection: tuple[float, bool] | OSError | None = None  # see `connect_time_ms`
@@ -82,7 +83,7 @@ def survey_remote(target: Target, timeout_s: float = TIMEOUT_S) -> Survey:
     """Survey the cluster at the target's endpoints, using only what its nodes report."""
     given = identify(target.endpoints, target.encryption, timeout_s)
     with monitor_of(given, target.encryption, with_counters=True, timeout_s=timeout_s) as monitor:
-        survey = _survey(monitor.read(), target.encryption, timeout_s)
+        survey = _survey(monitor.read_settled(), target.encryption, timeout_s)
     found = {node.endpoint for node in survey.nodes}
     for node in given:
         endpoint = node.endpoint
@@ -112,7 +113,7 @@ def survey_local(cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> Survey
     with ClusterMonitor(
         config.cluster, config.nodes, known, encryption, with_counters=True, timeout_s=timeout_s
     ) as monitor:
-        survey = _survey(monitor.read(), encryption, timeout_s)
+        survey = _survey(monitor.read_settled(), encryption, timeout_s)
     survey.config = config
     survey.can_connect = all(map(monitor.can_connect, config.nodes))
     failed_entries = FailedEntries(cluster.data, encryption)
@@ -141,6 +142,8 @@ def _survey(status: ClusterStatus, encryption: Encryption, timeout_s: float) -> 
             nodes.setdefault(node_id, NodeFacts(unknown)).is_member = True
     for node in nodes.values():
         node.health = node.report.health if node.report else NOT_REPORTED
+    if status.unreachable_leader:
+        nodes[status.unreachable_leader.id].is_unreachable_leader = True
     survey = Survey([nodes[node_id] for node_id in sorted(nodes)], leader=nodes.get(status.leader))
     survey.status = status
     followers = [

@@ -31,13 +31,9 @@ def survival(view: ClusterStatus) -> Survival | None:
     hosts = member_hosts(view)
     if len(set(hosts.values()) - {""}) < 2:
         return None
-    if not (view.leader and view.listed):
-        return _unknown("it has no leader")
-    if not all(hosts.values()):
-        return _unknown("a member's address is unknown")
+    if reason := _why_unknown(view):
+        return _unknown(reason)
     down = down_members(view)
-    if len(view.voters - down) < view.quorum:
-        return _unknown("too few voters respond")
 
     health = view.health(view.leader)
     regions = health.regions
@@ -57,6 +53,8 @@ def survival(view: ClusterStatus) -> Survival | None:
         summary += f": {' and '.join(groups)} would have no quorum"
         return Survival(survives=False, summary=summary, fatal=fatal)
 
+    if problem := view.link_problem:
+        return _unknown(problem.detail)
     # The leader takes a few seconds to notice that a node's replicas are down.
     if view.has_regions and regions.stores_reporting != len(hosts) - len(down):
         return _unknown("the leader has no current report on the regions")
@@ -91,6 +89,19 @@ def node_names(view: ClusterStatus, nodes: Iterable[int]) -> str:
     """Return the names of nodes, separated by commas."""
     names = {node.id: node.name for node in view.nodes}
     return ", ".join(names.get(node, str(node)) for node in sorted(nodes))
+
+
+def _why_unknown(view: ClusterStatus) -> str:
+    """Return what keeps the members from being judged at all, or "" if nothing does."""
+    if view.unreachable_leader:
+        return "its leader does not respond from here"
+    if not (view.leader and view.listed):
+        return "it has no leader"
+    if not all(member_hosts(view).values()):
+        return "a member's address is unknown"
+    if len(view.voters - down_members(view)) < view.quorum:
+        return "too few voters respond"
+    return ""
 
 
 def _unknown(reason: str) -> Survival:

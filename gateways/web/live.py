@@ -191,6 +191,7 @@ class LiveCluster:
             self._known,
             self._target.encryption,
             with_counters=True,
+            timeout_s=TIMEOUT_S,  # so that it tells a slow leader from an unreachable one
         )
         self._monitor.poller.is_adaptive = True
         self._requests.clear()

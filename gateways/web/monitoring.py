@@ -7,7 +7,7 @@ cannot supply either.
 import asyncio
 from contextlib import suppress
 
-from ...client import AsyncClerk, InternalError, NotApplied, Status, Target
+from ...client import AsyncClerk, InternalError, NotApplied, Status, Target, WrongVersion
 from ...host.internal_errors import InternalErrorLog
 from ...host.logging import EventLog
 from ...messages.health import NOT_REPORTED, health_of
@@ -62,9 +62,11 @@ class Monitoring:
         self._clerk.close()
 
     async def _metrics(self, status: Status | None, request: HttpRequest) -> HttpResponse:
-        counters: dict[str, int] = {}
-        with suppress(NotApplied):
-            counters = await self._read_counters()
+        counters, is_leader_reachable = await asyncio.gather(
+            self._try_read_counters(), self._is_leader_reachable(status)
+        )
+        if is_leader_reachable is not None:
+            counters["leader_reachable"] = is_leader_reachable
         if self._rendering_errors:
             counters["internal_errors"] = self._internal_errors + self._rendering_errors
         try:
@@ -75,6 +77,37 @@ class Monitoring:
             errors = self._internal_errors + self._rendering_errors
             content_type, body = PROMETHEUS_TEXT, b"kvorum_internal_errors_total %d\n" % errors
         return HttpResponse(200, content_type, body)
+
+    async def _try_read_counters(self) -> dict[str, int]:
+        try:
+            return await self._read_counters()
+        except NotApplied:
+            return {}
+
+    async def _is_leader_reachable(self, status: Status | None) -> bool | None:
+        """Ask the leader at its client address. Return None if there is no other node to ask."""
+        if status is None:
+            return None
+        endpoint = await self._leader_endpoint(status)
+        if endpoint is None:
+            return None
+        try:
+            answer = await self._clerk.admin.status(endpoint, timeout=TIMEOUT_S)
+        except (InternalError, WrongVersion):  # these are answers too
+            return True
+        except NotApplied:
+            return False
+        return (answer.cluster_id, answer.node) == (status.cluster_id, status.leader)
+
+    async def _leader_endpoint(self, status: Status) -> str | None:
+        """Return the leader's client address, if this node follows one and knows its address."""
+        if status.leader in (0, status.node):
+            return None
+        with suppress(NotApplied):
+            for member in await self._clerk.admin.members(self._endpoint, timeout=TIMEOUT_S):
+                if member.node == status.leader and member.client:
+                    return member.client
+        return None
 
     async def _read_counters(self) -> dict[str, int]:
         try:
@@ -104,10 +137,8 @@ class Monitoring:
         with suppress(NotApplied, TimeoutError):
             async with asyncio.timeout_at(min(deadline, _now() + REGIONS_TIMEOUT_S)):
                 regions = health_of(await admin.counters(self._endpoint)).regions
-                if regions.total is not None and status.leader not in (0, status.node):
-                    for member in await admin.members(self._endpoint, timeout=TIMEOUT_S):
-                        if member.node == status.leader and member.client:
-                            regions = health_of(await admin.counters(member.client)).regions
+                if regions.total is not None and (leader := await self._leader_endpoint(status)):
+                    regions = health_of(await admin.counters(leader)).regions
         return region_summary(regions)
 
 

@@ -177,3 +177,31 @@ tests:
       - expr: ALERTS
         eval_time: 12m
         exp_samples: []
+
+  - interval: 1m
+    input_series:
+      # A firewall blocks the leader's client port for ten minutes.
+      - {series: 'kvorum_leader_reachable{job="blocked", instance="b"}', values: 0x10 1x10}
+      # A busy leader misses two scrapes.
+      - {series: 'kvorum_leader_reachable{job="busy", instance="b"}', values: 1x8 0 0 1x10}
+      # Two followers cannot reach each other for ten minutes.
+      - {series: 'kvorum_voter_silence_seconds{job="cut", instance="b", pair="2-3"}', values: 0+60x10 1x10}
+      - {series: 'kvorum_voter_silence_seconds{job="cut", instance="c", pair="2-3"}', values: 0+60x10 1x10}
+      # Node 3 is down, so only the others report it.
+      - {series: 'kvorum_voter_silence_seconds{job="down", instance="a", pair="1-3"}', values: 0+60x20}
+      - {series: 'kvorum_voter_silence_seconds{job="down", instance="b", pair="2-3"}', values: 0+60x20}
+      # Only one of a pair reports a long silence.
+      - {series: 'kvorum_voter_silence_seconds{job="returned", instance="b", pair="2-3"}', values: 0+60x20}
+      - {series: 'kvorum_voter_silence_seconds{job="returned", instance="c", pair="2-3"}', values: 29x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 2m
+        exp_samples: []
+      - expr: count by (alertname, job, pair) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="KvorumLeaderUnreachable", job="blocked"}', value: 1}
+          - {labels: '{alertname="KvorumVotersDisconnected", job="cut", pair="2-3"}', value: 1}
+      - expr: ALERTS
+        eval_time: 12m
+        exp_samples: []

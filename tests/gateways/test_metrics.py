@@ -48,6 +48,7 @@ def exported(tmp_path):
     status, counts = status_and_counters(node, raft)
     counts |= dict(measure(tmp_path, 1_766_000_000)) | {"behind_2": 7, "repairs": 0}
     counts["disk_hung"] = 0
+    counts |= {"leader_reachable": 1, "peer_silence_s_2": 40}
     counts |= dict(DiskReadMeter().counters())
     counts["etcd_gateway_outages"] = 0
     counts |= dict(GatewayHealth(GatewayState.SERVING, certificate_expiry_s=1).counters())
@@ -81,6 +82,13 @@ def test_histogram_buckets_are_cumulative_and_in_seconds(exported):
 def test_wildcard_counters_become_labels(exported):
     assert '\nkvorum_refused_total{reason="bad_request"} 1.0\n' in exported
     assert '\nkvorum_raft_behind_entries{node="2"} 7.0\n' in exported
+
+
+def test_both_voters_of_a_pair_use_the_same_label():
+    status, _ = status_and_counters(Node(), RaftCounters())
+    for node, other in (2, 10), (10, 2):
+        _, text = exposition(status._replace(node=node), {f"peer_silence_s_{other}": 40}, "")
+        assert b'\nkvorum_voter_silence_seconds{pair="2-10"} 40.0\n' in text
 
 
 def test_a_bootstrapping_node_exports_its_status():

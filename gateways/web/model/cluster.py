@@ -13,6 +13,7 @@ from typing import Any
 
 from ....client import NodeReport, RaftView, Status
 from ....client.admin.monitor import ClusterStatus, NodeStatus
+from ....client.admin.problems import Problem
 from ....client.admin.status import leadership
 from ....client.admin.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
 from ....config import Config, NodeAddress
@@ -226,10 +227,8 @@ class ClusterModel:
             "node": self._served_by,
             "leader": leadership(filter(None, map(self._group_status, status.up))).leader,
             "quorum": status.quorum,
-            "problems": [
-                {"detail": each.detail, "fix": each.fix, "refuses_writes": each.refuses_writes}
-                for each in status.problems
-            ],
+            "leader_problem": status.leader_problem and _problem_json(status.leader_problem),
+            "problems": list(map(_problem_json, status.problems)),
             "nodes": [self._node_json(node, now) for node in shown],
             "messages": [
                 message.to_json(self.names, self._epoch_ms)
@@ -437,3 +436,12 @@ class ClusterModel:
             per_s = max(0, progress - previous) * 1_000_000 // (now - since) if since else 0
             self.sample_every = 1 << (per_s // SAMPLES_PER_S).bit_length()
             self._last_progress = now, progress
+
+
+def _problem_json(problem: Problem) -> dict[str, Any]:
+    return {
+        "check": problem.check,
+        "detail": problem.detail,
+        "fix": problem.fix,
+        "refuses_writes": problem.refuses_writes,
+    }

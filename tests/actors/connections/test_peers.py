@@ -11,7 +11,14 @@ import zmq
 from kvorum.actors.connections.peers import PeerTransport
 from kvorum.messages.envelope import pack_hello, pack_messages, unpack_envelope, unpack_messages
 from kvorum.messages.hello import NODE_IDS, MemberStage, MemberState, PeerHello
-from kvorum.messages.peer import AppendEntries, Heartbeat, InstallSnapshot, Membership, PeerMessage
+from kvorum.messages.peer import (
+    AppendEntries,
+    Heartbeat,
+    InstallSnapshot,
+    Membership,
+    PeerMessage,
+    Ping,
+)
 from kvorum.net.keys import make_key, peer_port_keys
 from kvorum.raftstore.bootstrap import Bootstrap
 from tests.support.needs import needs_loopback_range
@@ -127,3 +134,29 @@ def test_a_waiting_node_ignores_raft_messages(transports):
 
     assert transport.receive([b"22", frame])[0] == []
     assert not transport.refused
+
+
+def test_a_silence_counts_only_the_time_in_which_two_voters_could_have_talked(
+    transports, monkeypatch
+):
+    now = 1_000.0
+
+    def silence_after(seconds: float, voters=(1, 2)) -> int | None:
+        nonlocal now
+        now += seconds
+        transport.measure_silences(voters, interval_s=1)
+        return dict(transport.counters()).get("peer_silence_s_2")
+
+    monkeypatch.setattr(time, "monotonic", lambda: now)
+    cluster, make = transports
+    transport = make(MemberState(11, MemberStage.INITIAL, ((1, 11), (2, 22))))
+    reply = Ping(0, 2, 1, is_reply=True, sent_at=0, write_ticks=0, pause_ticks=0)
+    (frame,) = pack_messages(cluster, 2, 1, (22, 11), [reply])
+
+    assert [silence_after(1) for _ in range(3)] == [0, 1, 2]
+    assert silence_after(600) == 3, "this process was paused"
+    assert transport.receive([b"22", frame], lambda _: True)[0] == [reply]
+    assert [silence_after(1) for _ in range(2)] == [1, 2]
+    assert silence_after(1, voters=[1]) is None
+    assert silence_after(1, voters=[2]) is None
+    assert silence_after(1) == 0

@@ -39,6 +39,14 @@ def cluster(hosts, zones="", *, down=(), learners=(), counters=None):
     return ClusterStatus("kvorum", tuple(nodes), listed, {})
 
 
+def with_counters(view, **counters: dict[str, int]):
+    """Give the nodes that are named these counters."""
+    for node in view.nodes:
+        if node.report and node.name in counters:
+            node.report = node.report._replace(health=health_of(counters[node.name]))
+    return view
+
+
 def findings(view):
     return [each for each in diagnose(Survey([], status=view), 60) if each.check == "survival"]
 
@@ -78,6 +86,29 @@ def test_status_shows_each_zone_and_those_that_are_down(down, zones, capsys):
     assert [words[2] for words in lines if words[0].startswith("node")] == ["zone", *"aabb-"]
     assert [words[1] for words in lines if words[2:4] == ["is", "down:"]] == zones
     assert status_object(view, RegionMap(view))["zones_down"] == zones
+
+
+@pytest.mark.parametrize(
+    ("counters", "is_named"),
+    [
+        ({"peer_silence_s_2": 30}, True),
+        ({"peer_silence_s_2": 29}, False),
+        ({"peer_silence_s_1": 30}, False),
+        ({}, False),  # an earlier version
+        ({"peer_silence_s_2": 30, "superseded": 1}, False),
+    ],
+)
+def test_two_voters_are_named_only_if_both_report_a_long_silence(counters, is_named, capsys):
+    view = with_counters(cluster("pqr"), node2={"peer_silence_s_3": 600}, node3=counters)
+
+    console().print(overview(view))
+    fields = json.loads(json.dumps(status_object(view, RegionMap(view))))
+    named = [each for each in diagnose(Survey([], status=view), 60) if "node2 and" in each.detail]
+
+    assert ("reach each other: node2 and node3" in capsys.readouterr().out) == is_named
+    assert fields.get("disconnected_voters") == ([["node2", "node3"]] if is_named else None)
+    assert fields["survival"]["survives"] is (None if is_named else True)
+    assert [(each.check, each.result) for each in named] == [("peer", "warning")] * is_named
 
 
 def test_a_cluster_on_one_machine_gets_no_warning():

@@ -97,3 +97,20 @@ test("an alarm comes first, and does not hide a node that is down", () => {
     ["down", "The store is full. node2 is down.", "", "Delete keys."],
   );
 });
+
+test("a leader that does not respond from here is not called missing", () => {
+  const leader_problem = { detail: "node1 leads, but does not respond", fix: "Check the port." };
+  const nodes = [node("node1", { state: "unreachable" }), node("node2"), node("node3")];
+  const { sign, headline, advice } = summary({ ...frame(0, ...nodes), leader_problem }, 5000);
+  assert.deepEqual(
+    [sign, headline, advice],
+    ["down", "node1 leads, but does not respond.", "Check the port."],
+  );
+});
+
+test("with disconnected voters, the page does not say how many failures it tolerates", () => {
+  const problems = [{ check: "peer", detail: "two voters are cut", fix: "Open the ports." }];
+  const nodes = [leader("node1"), node("node2"), node("node3")];
+  const { sign, headline, warning } = summary({ ...frame(0, ...nodes), problems }, 0);
+  assert.deepEqual([sign, headline, warning], ["degraded", "Two voters are cut.", ""]);
+});

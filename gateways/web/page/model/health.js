@@ -38,9 +38,11 @@ function withProblems(replicas, problems) {
   const headline = headlines.join(" ");
   if (replicas.sign === "down") return { ...replicas, headline };
   const advice = problems.map(({ fix }) => fix).join(" ");
+  // With a broken link between voters, their number does not show how many failures they tolerate.
+  const warning = problems.some(({ check }) => check === "peer") ? "" : replicas.warning;
   return problems.some((problem) => problem.refuses_writes)
-    ? { ...replicas, sign: "down", headline, rest: "", advice }
-    : { ...replicas, sign: "degraded", headline, advice };
+    ? { ...replicas, sign: "down", headline, rest: "", warning, advice }
+    : { ...replicas, sign: "degraded", headline, warning, advice };
 }
 
 function replicaSummary(frame, leaderlessMs, map) {
@@ -69,6 +71,9 @@ function groupSummary(frame, leaderlessMs, spareMax) {
   const up = voters.filter((node) => node.state === "up");
   const { quorum } = frame;
   const leader = findLeader(frame);
+  if (!leader && frame.leader_problem) {
+    return down(`${frame.leader_problem.detail}.`, "", frame.leader_problem.fix);
+  }
   if (up.length < quorum) return noQuorum(voters, up, quorum);
   const hung = up.filter((node) => node.disk_hung);
   const working = up.filter((node) => !node.disk_hung);
