@@ -30,6 +30,7 @@ from .json_requests import decode_requests, decoded_bytes
 from .probes import CHECKS, Probes
 
 JSON = "application/json"
+GRPC = "application/grpc"
 
 HTTP_STATUS = {
     StatusCode.CANCELLED: 499,
@@ -56,6 +57,11 @@ VERSIONS = {
     "etcdcluster": CLUSTER_VERSION,
     "storage": CLUSTER_VERSION,
 }
+
+NEEDS_HTTP2 = (
+    "gRPC needs HTTP/2, but this call has arrived over HTTP/1.1, which the gateway prefers if both"
+    " are offered. Let the proxy offer only h2: in HAProxy, use `alpn h2`, without `check-alpn h2`"
+)
 
 
 class MalformedRequestResponse(HttpResponse):
@@ -104,6 +110,8 @@ class JsonApi:
     async def _handle_call(self, request: HttpRequest) -> HttpResponse:
         path = _canonical_path(request.path)
         if not path.startswith("/v3/"):
+            if request.headers.get("content-type", "").startswith(GRPC):
+                return _grpc_refusal()
             return _text(404, "404 page not found")
         method = self._methods.get(path)
         if method is None:
@@ -126,6 +134,12 @@ class JsonApi:
         assert isinstance(method, UnaryMethod)
         request = ParseDict(fields, method.request())
         return _as_json(await method.handler(request, _context(metadata)._replace(is_probe=True)))
+
+
+def _grpc_refusal() -> HttpResponse:
+    """Return a gRPC error that has only headers, so that a proxy can pass it on to its client."""
+    headers = ("grpc-status", str(int(StatusCode.UNIMPLEMENTED))), ("grpc-message", NEEDS_HTTP2)
+    return HttpResponse(200, GRPC, b"", headers)
 
 
 def _canonical_path(path: str) -> str:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+import ngh2
 import pytest
 
 from kvorum.gateways.etcd.transport.http2 import (
@@ -85,6 +86,16 @@ def is_closed_by(
 )
 def test_floods_and_protocol_violations_close_the_connection(frames: Iterable[bytes], reads: bool):
     assert is_closed_by(connected(), frames, reads=reads)
+
+
+@pytest.mark.parametrize(("size", "is_closed"), [(16_000, False), (16_384, True)])
+def test_large_metadata_closes_the_connection(size: int, is_closed: bool):
+    client = ngh2.Connection(ngh2.Role.CLIENT)
+    client.initiate_connection()
+    request = {b":method": b"POST", b":scheme": b"http", b":path": b"/", b":authority": b"h"}
+    client.send_request([*request.items(), (b"token", b"a" * size)])
+
+    assert is_closed_by(Http2Connection(), [client.data_to_send()]) == is_closed
 
 
 def test_flow_control_bounds_unacknowledged_request_data():

@@ -208,3 +208,14 @@ def test_the_health_check_needs_a_leader_but_no_credentials(error, status: int):
     )
 
     assert asyncio.run(api.handle(HttpRequest("GET", "/health", {}, {}, b""))).status == status
+
+
+def test_a_grpc_call_over_http1_gets_a_grpc_error_that_explains_it():
+    request = HttpRequest("POST", "/test.KV/Put", {}, {"content-type": "application/grpc"}, b"")
+
+    response = asyncio.run(API.handle(request))
+
+    # Without a body, a proxy ends the stream with these headers, which makes them its trailers.
+    assert response[:3] == (200, "application/grpc", b"")
+    headers = dict(response.headers)
+    assert headers["grpc-status"] == "12" and "alpn h2" in headers["grpc-message"]
