@@ -27,10 +27,15 @@ ROOT = Path(__file__).resolve().parent.parent
 
 # MkDocs loads this file by its path, and restores the search path afterwards.
 sys.path.insert(0, str(ROOT))
-from tools.release_pages import published, repository_url, site_url  # noqa: E402
+from tools.release_pages import (  # noqa: E402
+    ROOT_PAGES,
+    SETTINGS_PAGE,
+    published,
+    repository_url,
+    site_path,
+    site_url,
+)
 
-ROOT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
-SETTINGS_PAGE = "reference/settings.md"  # config.yaml as a page: the search indexes only pages
 MERMAID = "assets/javascripts/mermaid.js"
 API_SOURCES = (
     "__init__.py",
@@ -87,8 +92,8 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
         for target, _ in RELATIVE_LINK.findall(page.content_string)
     }
     for path in sorted(linked):
-        if _site_path(path).startswith("source/") and (ROOT / path).exists():
-            files.append(File.generated(config, _site_path(path), content=_as_text(ROOT / path)))
+        if site_path(path).startswith("source/") and (ROOT / path).exists():
+            files.append(File.generated(config, site_path(path), content=_as_text(ROOT / path)))
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
@@ -97,7 +102,7 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     markdown = published(name if name in ROOT_PAGES else f"docs/{name}", markdown)
 
     def relocate(link: re.Match[str]) -> str:
-        target = _site_path(_repository_path(page.file, link[1]))
+        target = site_path(_repository_path(page.file, link[1]))
         directory = posixpath.dirname(page.file.src_uri) or "."
         return posixpath.relpath(target, directory) + (link[2] or "")
 
@@ -123,14 +128,6 @@ def on_post_page(html: str, page: Page, **_: object) -> None:
 def _repository_path(page: File, target: str) -> str:
     directory = "" if page.src_uri in ROOT_PAGES else posixpath.dirname(f"docs/{page.src_uri}")
     return posixpath.normpath(posixpath.join(directory, target))
-
-
-def _site_path(path: str) -> str:
-    if path == "config.yaml":
-        return SETTINGS_PAGE
-    if path.startswith("docs/") or path in ROOT_PAGES:
-        return path.removeprefix("docs/")
-    return f"source/{path}.txt"
 
 
 def _as_text(path: Path) -> bytes:

@@ -29,16 +29,22 @@ RELATIVE_LINK = re.compile(
 
 
 def with_absolute_links(markdown: str) -> str:
-    """Point relative links at the repository. If its address is unknown, keep only their text."""
+    """Make relative links absolute. If the repository's address is unknown, keep only the text."""
 
     def replace(link: re.Match[str]) -> str:
         if repository_url() is None:
             return "" if link["picture"] else link["text"]
-        view = "raw" if link["picture"] else "blob"
-        url = _file_url(link["path"], view)
+        url = _file_url(link["path"], "raw") if link["picture"] else _link_url(link["path"])
         return f"{link['picture']}[{link['text']}]({url}{link['anchor'] or ''})"
 
     return RELATIVE_LINK.sub(replace, markdown)
+
+
+def _link_url(path: str) -> str:
+    # A document in the repository installs from a checkout, unlike its page on a release's site.
+    release = current_release()
+    page = release.page_url(path) if release else None
+    return page or _file_url(path)
 
 
 def _file_url(path: str, view: str = "blob") -> str:
@@ -71,7 +77,7 @@ class MetadataHook(MetadataHookInterface):
         return {
             "Source": repository,
             "Documentation": site or _file_url("docs/index.md"),
-            "Changelog": f"{site}CHANGELOG.html" if site else _file_url("CHANGELOG.md"),
+            "Changelog": _link_url("CHANGELOG.md"),
             "Issues": f"{repository}/issues",
         }
 

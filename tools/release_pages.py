@@ -11,13 +11,16 @@ import re
 import subprocess
 import tomllib
 from contextlib import suppress
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 ROOT = Path(__file__).parents[1]
 PASSAGES = Path(__file__).with_suffix(".toml")
 
 GITHUB = "https://github.com"
+
+ROOT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
+SETTINGS_PAGE = "reference/settings.md"  # config.yaml as a page: the search indexes only pages
 
 NUMBER = r"(0|[1-9][0-9]*)"
 RELEASE_TAG = re.compile(rf"v{NUMBER}\.{NUMBER}\.{NUMBER}(-rc{NUMBER})?")
@@ -49,6 +52,15 @@ def site_url() -> str | None:
     return f"https://{host}/" if name.lower() == host else f"https://{host}/{name}/"
 
 
+def site_path(path: str) -> str:
+    """Return the name that a file of the repository has among the site's sources."""
+    if path == "config.yaml":
+        return SETTINGS_PAGE
+    if path.startswith("docs/") or path in ROOT_PAGES:
+        return path.removeprefix("docs/")
+    return f"source/{path}.txt"
+
+
 class Release(NamedTuple):
     """A final release or a candidate."""
 
@@ -62,6 +74,14 @@ class Release(NamedTuple):
     def site(self) -> str | None:
         """The address of the site that describes it. A candidate's site is not published."""
         return None if self.is_candidate else site_url()
+
+    def page_url(self, path: str) -> str | None:
+        """Return the address of a document's page, or None if the file has no published page."""
+        source = PurePosixPath(site_path(path))
+        if self.site is None or source.suffix != ".md":
+            return None
+        name = "index" if source.stem == "README" else source.stem  # as MkDocs names it
+        return f"{self.site}{source.with_name(name)}.html"
 
     def fields(self) -> dict[str, str]:
         """Return the values that a passage can use, without those that are unknown."""

@@ -154,6 +154,26 @@ def test_the_description_links_to_the_repository_even_from_an_sdist(
     assert "pip install ." not in metadata
 
 
+@pytest.mark.parametrize("tag", ["v1.2.3", "v1.2.3-rc1"])
+def test_only_a_final_releases_description_links_documents_to_the_site(checkout, monkeypatch, tag):
+    monkeypatch.setenv("GITHUB_SERVER_URL", "https://github.com")
+    monkeypatch.setenv("GITHUB_REPOSITORY", "Owner/kvorum")
+    monkeypatch.setenv("GITHUB_REF", f"refs/tags/{tag}")
+    monkeypatch.setenv("SITE_URL", "https://example.com/docs")
+
+    metadata = metadata_of(build(checkout))
+
+    pages = set(re.findall(r"\]\(https://example\.com/docs/([^)]+)\)", metadata))
+    files = set(re.findall(rf"/(?:blob|raw)/{tag}/([^)#]+)", metadata))
+    assert {"README.md", "LICENSE", "actors", "docs/pictures/jobs.png"} <= files
+    if tag == "v1.2.3":
+        assert {file for file in files if file.endswith(".md")} == {"README.md"}
+        assert "comparison.html#when-not-to-use-kvorum" in pages
+        assert {"internals/decisions/index.html", "CHANGELOG.html"} <= pages
+    else:
+        assert not pages and "docs/comparison.md" in files
+
+
 def test_the_description_has_no_dead_links_if_the_repository_is_unknown(checkout, monkeypatch):
     monkeypatch.delenv("GITHUB_REPOSITORY", raising=False)
 
