@@ -7,7 +7,15 @@ cannot supply either.
 import asyncio
 from contextlib import suppress
 
-from ...client import AsyncClerk, InternalError, NotApplied, Status, Target, WrongVersion
+from ...client import (
+    AsyncClerk,
+    ClerkClosed,
+    InternalError,
+    NotApplied,
+    Status,
+    Target,
+    WrongVersion,
+)
 from ...host.internal_errors import InternalErrorLog
 from ...host.logging import EventLog
 from ...messages.health import NOT_REPORTED, health_of
@@ -25,12 +33,48 @@ PLAIN_TEXT = "text/plain; charset=utf-8"
 PROMETHEUS_TEXT = "text/plain; version=0.0.4; charset=utf-8"
 
 
+class _LeaderProbe:
+    """Asks the leader for its status, over a connection that lasts until the leader changes.
+
+    A clerk keeps dialling every node that it has asked, so each leader gets a clerk of its own. One
+    for each scrape would not do, because over a slow link its handshake would exceed the timeout.
+    """
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self._endpoint: str | None = None
+        self._clerk: AsyncClerk[bytes] | None = None
+
+    async def is_reachable(self, status: Status, endpoint: str | None) -> bool | None:
+        """Return whether the leader in `status` answers at `endpoint`, or None without one."""
+        if endpoint != self._endpoint:
+            self.close()
+            self._endpoint = endpoint
+            self._clerk = AsyncClerk(self._target) if endpoint else None
+        if self._clerk is None or endpoint is None:
+            return None
+        try:
+            answer = await self._clerk.admin.status(endpoint, timeout=TIMEOUT_S)
+        except (InternalError, WrongVersion):  # these are answers too
+            return True
+        except ClerkClosed:  # another scrape has found a new leader
+            return None
+        except NotApplied:
+            return False
+        return (answer.cluster_id, answer.node) == (status.cluster_id, status.leader)
+
+    def close(self) -> None:
+        if self._clerk is not None:
+            self._clerk.close()
+
+
 class Monitoring:
     """Serves one node's metrics and health checks over HTTP. `target` must list only that node."""
 
     def __init__(self, target: Target, log: EventLog) -> None:
         (self._endpoint,) = target.endpoints
         self._clerk = AsyncClerk(target)
+        self._leader_probe = _LeaderProbe(target)
         self._bug_log = InternalErrorLog(log)
         self._internal_errors = 0  # of the node, when it last reported them
         self._rendering_errors = 0
@@ -58,8 +102,9 @@ class Monitoring:
         return await self._metrics(status, request)
 
     def close(self) -> None:
-        """Close the connection to the node."""
+        """Close the connections to the node and its leader."""
         self._clerk.close()
+        self._leader_probe.close()
 
     async def _metrics(self, status: Status | None, request: HttpRequest) -> HttpResponse:
         counters, is_leader_reachable = await asyncio.gather(
@@ -85,19 +130,9 @@ class Monitoring:
             return {}
 
     async def _is_leader_reachable(self, status: Status | None) -> bool | None:
-        """Ask the leader at its client address. Return None if there is no other node to ask."""
         if status is None:
             return None
-        endpoint = await self._leader_endpoint(status)
-        if endpoint is None:
-            return None
-        try:
-            answer = await self._clerk.admin.status(endpoint, timeout=TIMEOUT_S)
-        except (InternalError, WrongVersion):  # these are answers too
-            return True
-        except NotApplied:
-            return False
-        return (answer.cluster_id, answer.node) == (status.cluster_id, status.leader)
+        return await self._leader_probe.is_reachable(status, await self._leader_endpoint(status))
 
     async def _leader_endpoint(self, status: Status) -> str | None:
         """Return the leader's client address, if this node follows one and knows its address."""

@@ -2,7 +2,9 @@
 
 import json
 import os
+import select
 import signal
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -16,7 +18,7 @@ from tests.cluster.harness.containers import get, private_network
 from tests.cluster.harness.deployment import Deployment
 from tests.gateways.web.page import Page
 from tests.support.needs import needs_program
-from tests.support.waiting import until
+from tests.support.waiting import stays, until
 
 pytestmark = pytest.mark.exhaustive
 
@@ -65,6 +67,25 @@ def test_a_leader_whose_client_port_is_blocked_is_named(tmp_path):
         assert (status["leader"], status["unreachable_leader"]) == (None, leader["name"])
         assert detail in doctor and "Start the node" not in doctor and "peer ports" not in doctor
         until(lambda: GAUGE + "1" in metrics(site, follower))
+
+
+def test_a_follower_stops_dialling_a_former_leader(tmp_path):
+    with closing(Deployment(tmp_path)) as site:
+        site.configure(1, 2, 3, raft=SLOW_ELECTIONS)
+        site.run("key", "create")
+        with site.unsupervised(["node1", "node2", "node3"]):
+            site.run("bootstrap", "--timeout", "120")
+            leader = leader_of(site)
+            others = {1, 2, 3} - {leader["id"]}
+            until(lambda: all(GAUGE + "1" in metrics(site, node) for node in others))
+
+            os.kill(leader["pid"], signal.SIGKILL)
+            until(lambda: sorted(GAUGE + "1" in metrics(site, node) for node in others) == [0, 1])
+            for node in others:
+                metrics(site, node)  # both now know the new leader
+
+            with socket.create_server(("127.0.0.1", site.base_port + leader["id"])) as listener:
+                stays(lambda: not select.select([listener], [], [], 0)[0], 2)
 
 
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["crashed", "paused"])
