@@ -22,7 +22,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The leader of {{ $labels.job }} does not answer {{ $labels.instance }} at its client address."
-          action: "Check that firewalls let clients reach that port. If you stop the leader, the others elect another."
+          action: "Check that firewalls let clients reach that port. If you stop the leader, the others elect another, provided that they are a majority."
 
       - alert: KvorumVotersDisconnected
         # Both voters must report it, or one of them is just down.
@@ -185,7 +185,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Cluster {{ $labels.job }} refuses new data, because the NOSPACE alarm is active."
-          action: "Delete keys, or raise storage.quota_bytes. If the alarm stays, run `clerk compact` and `clerk alarm disarm`."
+          action: "Delete keys, or raise storage.quota_bytes. If the alarm stays, run `clerk compact REVISION` and `clerk alarm disarm`."
 
       - alert: KvorumAlarm
         expr: max by (job, alarm) (kvorum_alarm_active{alarm!="NOSPACE"}) == 1

@@ -173,7 +173,9 @@ def unreachable_leader_problem(name: str, endpoint: str) -> Problem:
         detail=f"{name} leads, but does not respond from here at its client address {endpoint}",
         fix=(
             "Check that firewalls let clients reach that port, because the followers do not"
-            f" forward writes. If you stop {name}, the others elect another leader."
+            " forward writes. After a key rotation, check the cluster's public key too. If you stop"
+            f" {name}, the others elect another leader, provided that they are a majority and can"
+            " reach each other."
         ),
         readiness_check=None,
     )

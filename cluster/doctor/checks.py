@@ -242,7 +242,7 @@ def _survival(survey: Survey) -> Iterator[Finding]:
         return
     finding = partial(Finding, "survival", CLUSTER)
     if verdict.survives is None:
-        yield finding(SKIPPED, verdict.summary if survey.leader else "needs a leader")
+        yield finding(SKIPPED, verdict.summary if survey.leader else "needs a leader that responds")
     elif verdict.survives:
         yield finding(OK, verdict.summary)
     else:
