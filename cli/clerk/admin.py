@@ -224,7 +224,7 @@ def disarm(session: CliSession) -> None:
     """Disarm all active alarms. With authentication, this needs an administrator.
 
     NOSPACE returns if the data and its history still exceed the quota, so first delete keys and
-    run `clerk compact`.
+    run `clerk compact REVISION`.
     """
     admin = session.clerk.admin
     disarmed = [each for each in admin.alarms() if admin.set_alarm(*each, active=False)]

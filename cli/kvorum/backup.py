@@ -66,7 +66,7 @@ CANNOT_REMEMBER = (
 )
 
 NO_RESULT = (
-    "the write that adds a backup to the cluster's list has had no result, perhaps because the"
+    "the write that adds a backup to the cluster's list was not confirmed, perhaps because the"
     " followers' disks are full. See `kvorum status`, or use `kvorum backup create FILE`, with a"
     " file outside the scheduled backups' location"
 )
@@ -81,7 +81,7 @@ NOT_REMEMBERED = (
 )
 
 MAYBE_NOT_REMEMBERED = (
-    "the cluster may not remember this backup, because a write has had no result: see `kvorum"
+    "the cluster may not remember this backup, because a write was not confirmed: see `kvorum"
     f" status`. {_KEEP_APART}"
 )
 

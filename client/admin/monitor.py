@@ -233,7 +233,7 @@ class ClusterStatus(NamedTuple):
         """The problems that belong to no single node: a restore, alarms and broken links."""
         closed = closed_problem(self.closed_by)
         alarms = map(alarm_problem, self.latest_health.alarms)
-        return list(filter(None, [closed, *alarms, self.link_problem]))
+        return list(filter(None, [closed, *alarms, self.peer_problem]))
 
     @property
     def disconnected_voters(self) -> list[tuple[str, str]]:
@@ -248,7 +248,7 @@ class ClusterStatus(NamedTuple):
         return [(one.name, two.name) for one, two in pairs if misses(one, two) and misses(two, one)]
 
     @property
-    def link_problem(self) -> Problem | None:
+    def peer_problem(self) -> Problem | None:
         """The warning about `disconnected_voters`, if there are any."""
         pairs = [" and ".join(pair) for pair in self.disconnected_voters]
         return disconnected_voters_problem("; ".join(pairs)) if pairs else None
@@ -494,8 +494,8 @@ class ClusterMonitor:
         """Return a leader that cannot be connected to, once that has outlasted an election."""
         leader, term = status.leadership
         followed = {each.leader for each in status.statuses.values() if each.term == term}
-        missing = (node for node in status.members if node.id in followed and self._is_cut(node))
-        node = next(missing, None)
+        leaders = [node for node in status.members if node.id in followed]
+        node = next(filter(self._accepts_no_connection, leaders), None)
         if leader or node is None:
             self._missing_leader = None
             return None
@@ -507,7 +507,7 @@ class ClusterMonitor:
         election_s = 2 * timeout_ms / 1000 + ELECTION_MARGIN_S
         return node if monotonic() - known.since >= election_s else None
 
-    def _is_cut(self, node: NodeStatus) -> bool:
+    def _accepts_no_connection(self, node: NodeStatus) -> bool:
         """Return whether a node may be running, but does not even accept a connection."""
         if not (self.poller.timeout_s and self.can_connect(node.address)):
             return False  # this monitor cannot tell

@@ -53,7 +53,7 @@ def survival(view: ClusterStatus) -> Survival | None:
         summary += f": {' and '.join(groups)} would have no quorum"
         return Survival(survives=False, summary=summary, fatal=fatal)
 
-    if problem := view.link_problem:
+    if problem := view.peer_problem:
         return _unknown(problem.detail)
     # The leader takes a few seconds to notice that a node's replicas are down.
     if view.has_regions and regions.stores_reporting != len(hosts) - len(down):

@@ -38,7 +38,7 @@ class AsyncJobAttempt:
 
     Attributes:
         failing_change: The change that counts this attempt as failed, once there is one.
-        losing_change: The change that counts this attempt as lost, once there is one.
+        loss_change: The change that counts this attempt as lost, once there is one.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class AsyncJobAttempt:
         time_limit: float,
     ) -> None:
         self.failing_change: JobChange | None = None
-        self.losing_change: JobChange | None = None
+        self.loss_change: JobChange | None = None
         self._clerk = clerk
         self._claimer = claimer
         self._tickets = claimer.tickets
@@ -183,8 +183,8 @@ class AsyncJobAttempt:
         """Whether this was the last attempt, and its end still decides what happens next."""
         if self._unconfirmed_completions:
             return False
-        if self.losing_change:  # if the lease has expired, a survey makes the same change
-            return self.losing_change.is_dead
+        if self.loss_change:  # if the lease has expired, a survey makes the same change
+            return self.loss_change.is_dead
         if not state_of(self._claim.lease).is_valid:
             return False
         return self.failing_change is not None and self.failing_change.is_dead
@@ -199,12 +199,13 @@ class AsyncJobAttempt:
 
     @property
     def _must_end_as_lost(self) -> bool:
-        """Whether the handler may have left its work unfinished, because it has seen `is_lost`.
+        """Whether the handler may have left its work unfinished, because it has seen the loss.
 
         The claim may still exist, because a new leader renews all leases. Completing the job would
         then drop that work.
         """
-        # A worker ends an overdue attempt itself. After `take`, being overdue is a loss.
+        # A worker ends an overdue attempt itself. For a job from `take`, the time limit lets the
+        # claim expire, which is a loss.
         is_ended_by_worker = self._is_overdue and not self._owns_lease
         return self._was_reported_lost and not (is_ended_by_worker or self._has_ended)
 
@@ -270,8 +271,8 @@ class AsyncJobAttempt:
         return self.failing_change
 
     def _count_as_lost(self) -> JobChange:
-        self.losing_change = self._tickets.recover(self._claim.key)
-        return self.losing_change
+        self.loss_change = self._tickets.recover(self._claim.key)
+        return self.loss_change
 
     def _has_succeeded(self, error: str | None) -> bool:
         # After a failed `done`, completing the job would lose that call's writes.

@@ -62,7 +62,8 @@ class AsyncJob(ProcessLocal, Generic[V]):
         """Whether this attempt has ended, or another worker may have claimed the job.
 
         Once this has reported a loss, the attempt ends as lost, whether the handler then returns or
-        raises. Only a `done`, `fail` or `requeue` that succeeds ends it otherwise.
+        raises. A `done`, `fail` or `requeue` that succeeds still counts, and so does a worker's
+        time limit, a stop or a cancellation.
         """
         return self._attempt.state() != "claimed"
 

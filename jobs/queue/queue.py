@@ -232,9 +232,9 @@ class AsyncQueue(Generic[V]):
         """Call `handler(job)` for each job, until SIGTERM or Ctrl-C, or until the clerk is closed.
 
         A job is completed when the handler returns, unless it has called `done`, `fail` or
-        `requeue` itself. An exception is logged, and fails the attempt. If the handler has seen
-        `job.is_lost`, the attempt is lost in both cases. While the cluster is unavailable, the
-        worker logs warnings and keeps trying.
+        `requeue` itself. An exception is logged, and fails the attempt. If `job.is_lost` has
+        reported a loss, the attempt is lost instead. While the cluster is unavailable, the worker
+        logs warnings and keeps trying.
 
         Args:
             handler: A function or a coroutine function. A blocking one runs on another thread,

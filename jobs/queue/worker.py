@@ -294,7 +294,7 @@ class AsyncWorkerLoops:
             self._end(claim, attempt.abort(None))
             return True
         change = attempt.conclude(failure)
-        if failure is None and attempt.losing_change:
+        if failure is None and attempt.loss_change:
             failure = SAW_LOSS
         elif failure is None and change and change.error:  # for example, it has returned too late
             failure = Failure.of(change.error)
@@ -316,7 +316,7 @@ class AsyncWorkerLoops:
 
     def _log_failure(self, running: _Running, failure: Failure) -> None:
         claim, attempt, _ = running
-        if attempt.losing_change:
+        if attempt.loss_change:
             event = "was lost"
         elif attempt.failing_change:
             event = "has failed"

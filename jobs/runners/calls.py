@@ -116,7 +116,7 @@ class Failure(NamedTuple):
 
 CANCELLED = Failure.of("its task was cancelled")._replace(is_interrupt=True)
 
-SAW_LOSS = Failure.of("it has seen `is_lost`, so its work may be unfinished")
+SAW_LOSS = Failure.of("`is_lost` was true, so its work may be unfinished")
 """The reason that is logged for a lost attempt whose function has raised no exception."""
 
 

@@ -46,7 +46,7 @@ class AsyncRun(LeaseHolder[AsyncLease]):
     """One attempt at one firing of a scheduled job, which the job's function receives.
 
     Once `is_lost` has been True, or `check` has raised, the attempt ends as lost, whether the
-    function then returns or raises.
+    function then returns or raises. Only the time limit or a cancellation still makes it fail.
 
     Attributes:
         name: The job's name.
