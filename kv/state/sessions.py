@@ -23,7 +23,7 @@ SESSIONS_MAX = 100_000
 EVICTION_BATCH = 1_000
 """How many sessions are evicted at once when the session table is full.
 
-Evictions are batched because each one invalidates the OpenSession requests in flight.
+Evictions are batched because each one has to search the whole table.
 """
 
 SESSION_IDLE_MS = 3_600_000
@@ -82,9 +82,9 @@ class Sessions:
         self.result_bytes = 0
         self._idle_ms = idle_ms
         self._sessions: dict[int, Session] = {}
-        self._evicted_at_ms = -idle_ms
+        self._evicted_at_ms = -idle_ms  # when `evict_all` last ran
         self._by_user: dict[bytes | None, dict[int, Session]] = {}
-        self._displaced_ms: dict[bytes | None, int] = {}  # the last use of a displaced session
+        self._displaced_ms: dict[bytes | None, int] = {}  # the last use of an evicted session
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -118,8 +118,9 @@ class Sessions:
         """Open a client session, unless the request is too old. Return whether it is open.
 
         A request is too old if its deadline, `before_ms`, has passed, or if it may predate an
-        eviction. It could otherwise reopen a session whose deduplication state is gone, and delayed
-        writes would execute twice. Opening an existing session does nothing.
+        eviction of one of the user's sessions. It could otherwise reopen a session whose
+        deduplication state is gone, and delayed writes would execute twice. Opening an existing
+        session does nothing.
 
         If `user` already has `quota` sessions, the least recently used one is evicted. A `quota` of
         0 means no limit.
@@ -127,8 +128,7 @@ class Sessions:
         if session_id in self._sessions:
             return True
         requested_at_ms = before_ms - self._idle_ms // 2
-        evicted_at_ms = max(self._evicted_at_ms, self._displaced_ms.get(user, -self._idle_ms))
-        if self.clock_ms > before_ms or requested_at_ms <= evicted_at_ms:
+        if self.clock_ms > before_ms or requested_at_ms <= self._last_evicted_use_ms(user):
             return False
         if quota:
             self._displace(user, keep=quota - 1)
@@ -137,8 +137,7 @@ class Sessions:
             largest = max(counts, key=lambda name: (counts[name], name is None, name))
             own = (each for each in self._sessions.values() if each.user == largest)
             for session in list(islice(own, EVICTION_BATCH)):
-                self._remove(session)
-            self._evicted_at_ms = self.clock_ms
+                self._evict(session)
         self._add(Session(session_id, self.clock_ms, user=user, connection=connection))
         return True
 
@@ -257,16 +256,29 @@ class Sessions:
             if self.result_bytes <= TOTAL_RESULT_BYTES_MAX * 7 // 8:
                 return
             if session is not keep:
-                self._remove(session)
-                self._evicted_at_ms = self.clock_ms
+                self._evict(session)
 
     def _displace(self, user: bytes | None, keep: int) -> None:
         """Remove all but the `keep` most recently used sessions of a user."""
         sessions = self._by_user.get(user, {}).values()
         for session in nsmallest(len(sessions) - keep, sessions, attrgetter("used_at_ms", "id")):
-            self._remove(session)
-            # A request that could reopen the session was created before the session's last use.
-            self._displaced_ms[user] = session.used_at_ms
+            self._evict(session)
+
+    def _evict(self, session: Session) -> None:
+        self._remove(session)
+        # A request that could reopen the session was created before the session's last use.
+        earlier_ms = self._displaced_ms.get(session.user, 0)
+        self._displaced_ms[session.user] = max(earlier_ms, session.used_at_ms)
+
+    def _last_evicted_use_ms(self, user: bytes | None) -> int:
+        """Return the latest use of an evicted session that a request of `user` could reopen.
+
+        A client has only one user, but it may send one copy of a request before it logs in, and
+        another one afterwards.
+        """
+        owners = self._displaced_ms if user is None else (user, None)
+        uses_ms = [self._displaced_ms[owner] for owner in owners if owner in self._displaced_ms]
+        return max([self._evicted_at_ms, *uses_ms])
 
     def _add(self, session: Session) -> None:
         self._sessions[session.id] = session

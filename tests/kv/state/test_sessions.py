@@ -5,7 +5,7 @@ import pytest
 from kvorum.kv.clerk import op
 from kvorum.kv.state import budget, sessions
 from kvorum.kv.state.sessions import CLOCK_UPDATES, RESULT_OVERHEAD_BYTES, SESSION_IDLE_MS
-from kvorum.messages.client import ErrorResponse, SessionOpened, WriteResponse
+from kvorum.messages.client import BatchResult, ErrorResponse, SessionOpened, WriteResponse
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.meta import decode_meta
 from kvorum.messages.payload import SessionOpen
@@ -55,6 +55,26 @@ def test_a_delayed_request_cannot_reopen_an_evicted_session(machine, monkeypatch
         ErrorResponse(0, 0, ErrorCode.SESSION_EXPIRED, "")
     ], "a deadline from before the eviction is refused"
     assert apply(machine, SessionOpen(9, machine.sessions.open_before_ms)) == [SessionOpened(0, 9)]
+
+
+@pytest.mark.parametrize("limit", ["SESSIONS_MAX", "TOTAL_RESULT_BYTES_MAX"])
+def test_an_eviction_invalidates_only_the_requests_that_could_be_the_same_clients(
+    monkeypatch, limit
+):
+    monkeypatch.setattr(sessions, limit, 2 if limit == "SESSIONS_MAX" else RESULT_OVERHEAD_BYTES)
+    table = sessions.Sessions()
+    for session_id in (1, 2, 3):
+        table.open(session_id, FAR_FUTURE, b"eve")
+        session = table.use(session_id)
+        assert session is not None
+        table.record(session, BatchResult(1, 1, ()))
+    assert table.get(1) is None
+
+    table = sessions.Sessions.load(table.dump())
+
+    assert not table.open(1, table.open_before_ms, b"eve")
+    assert not table.open(1, table.open_before_ms, None)  # a copy from before she logged in
+    assert table.open(4, table.open_before_ms, b"ann")
 
 
 def test_sessions_are_evicted_when_their_total_results_are_too_large(machine, monkeypatch):
