@@ -1121,7 +1121,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     async def spaces(
         self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[op.SpaceInfo]:
-        """List the cluster's named keyspaces."""
+        """List the cluster's named keyspaces, except the one that stores users and roles."""
         return await self._call(op.spaces(consistency=consistency, timeout=timeout))
 
     # Derived clerks

@@ -14,7 +14,7 @@ from ..kv.clerk.explain import (
 )
 from ..kv.clerk.op.values import DecodeError as DecodeError  # noqa: PLC0414
 from ..kv.clerk.outcomes import Failed, Unknown
-from ..kv.commands import decode, encode
+from ..kv.commands import decode, encode, users_space
 from ..kv.commands.command import REWRITTEN_BYTES_MAX, Command
 from ..kv.commands.leases import Renew
 from ..kv.commands.members import SetLearner, SetMember
@@ -304,8 +304,11 @@ def make_error(
     if code is ErrorCode.TOO_LARGE:
         subject, limit = _exceeded_limit(command or (), outcome.limit, limits)
         message = f"the {subject} is too large; the limit is {limit}"
-    elif code is ErrorCode.PERMISSION_DENIED and command and (ranges := ranges_of(command)):
-        message += f" on {'at least one of ' if len(ranges) > 1 else ''}{show_ranges(ranges)}"
+    elif code is ErrorCode.PERMISSION_DENIED and command:
+        if users_space.misuses_users_space(encode(command)):
+            message = f"permission denied: {users_space.RULE}"
+        elif ranges := ranges_of(command):
+            message += f" on {'at least one of ' if len(ranges) > 1 else ''}{show_ranges(ranges)}"
     elif code in _LIMIT_TEXTS and (outcome.limit or code is not ErrorCode.SPACE_QUOTA_EXCEEDED):
         message = f"{message}; {_LIMIT_TEXTS[code].format(outcome.limit)}"
     return EXCEPTIONS.get(code, NotApplied)(message, key=key, code=code, limit=outcome.limit)

@@ -17,7 +17,6 @@ from ...client import AsyncClerk, Clerk, KvorumError, Target
 from ...cluster.handle import OperationError, Selector
 from ...config import ConfigError
 from ...gateways.etcd.migration import MigrationError
-from ...messages.access import USERS
 from ..commands import Command
 from ..files import FILE, atomic_output, is_standard_output
 from ..options import ConnectionOptions, connection_options, destination_options, prompt_password
@@ -221,7 +220,7 @@ async def _export(target: Target, file: BinaryIO) -> tuple[int, list[str], list[
 
     async with AsyncClerk(target, timeout=TIMEOUT_S) as clerk:
         left_out = ["the history of the keys"]
-        if spaces := [each.name for each in await clerk.spaces() if each.name != USERS.decode()]:
+        if spaces := [each.name for each in await clerk.spaces()]:
             left_out.append(f"spaces, and the permissions for them: {', '.join(spaces)}")
         revision, warnings = await save_snapshot(clerk.space(""), file, None)
         return revision, warnings, left_out

@@ -1111,7 +1111,7 @@ class Clerk(BaseClerk[Transport, V]):
     def spaces(
         self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[op.SpaceInfo]:
-        """List the cluster's named keyspaces."""
+        """List the cluster's named keyspaces, except the one that stores users and roles."""
         return self._call(op.spaces(consistency=consistency, timeout=timeout))
 
     # Derived clerks

@@ -20,6 +20,7 @@ from ..commands import OPCODE, OPCODES, PART_OPCODES, decode, is_internal, specs
 from ..commands.leases import Renew, Revoke
 from ..commands.spans import region_error
 from ..commands.two_phase import Prepare
+from ..commands.users_space import misuses_users_space
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
 from ..commands.watch import Changes
 from ..commands.when_full import may_run_when_full
@@ -205,14 +206,8 @@ class Admission:
             return unknown.index, ErrorCode.UNSUPPORTED
         if too_large is not None:
             return too_large, ErrorCode.TOO_LARGE
-        validator = self._write_validator
-        level = replica.machine.feature_level
-        if validator.may_be_internal or validator.feature_level > level:
-            for index, operation in enumerate(operations):
-                if is_internal(operation):
-                    return index, ErrorCode.PERMISSION_DENIED
-                if any(spec.feature_level > level for spec in specs_in(operation)):
-                    return index, ErrorCode.UNSUPPORTED
+        if problem := self._first_forbidden_to_all(replica, operations):
+            return problem
         # A Prepare or a Decide is always the only operation of its request.
         is_part = operations and operations[0][OPCODE] in PART_OPCODES
         if is_part and (code := self._check_other_regions(replica, client, user, operations[0])):
@@ -220,6 +215,22 @@ class Admission:
         if replica.is_sharded:
             return self._check_sharded_write(replica, client, user, operations)
         return self._first_denied(replica, user, operations) if user else None
+
+    def _first_forbidden_to_all(
+        self, replica: Replica, operations: tuple[Operation, ...]
+    ) -> tuple[int, ErrorCode] | None:
+        """Find a write that not even the operator may send. The validator has just seen them."""
+        validator = self._write_validator
+        level = replica.machine.feature_level
+        may_change_users = validator.is_audited
+        if not (validator.may_be_internal or may_change_users or validator.feature_level > level):
+            return None
+        for index, operation in enumerate(operations):
+            if is_internal(operation) or misuses_users_space(operation):
+                return index, ErrorCode.PERMISSION_DENIED
+            if any(spec.feature_level > level for spec in specs_in(operation)):
+                return index, ErrorCode.UNSUPPORTED
+        return None
 
     def _check_other_regions(
         self, replica: Replica, client: bytes, user: bytes | None, part: Operation

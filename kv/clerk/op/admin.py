@@ -2,6 +2,7 @@
 
 from operator import index
 
+from ....messages.access import USERS
 from ....messages.backup_list import BackupList
 from ....messages.client import VALUE_BYTES_LIMIT
 from ....messages.codec import INTEGER_MAX
@@ -61,7 +62,7 @@ def drop_space(name: Text, *, timeout: Duration | None = None) -> Request[bool]:
 def spaces(
     *, consistency: Consistency = "linearizable", timeout: Duration | None = None
 ) -> Request[list[SpaceInfo]]:
-    """List the named keyspaces."""
+    """List the named keyspaces, except the one that stores users and roles."""
     return Request(ListSpaces(), timeout, consistency_code(consistency), _describe_spaces)
 
 
@@ -77,6 +78,7 @@ def _describe_spaces(listed: tuple[ListedSpace, ...], _codec: object) -> list[Sp
             space.splittable,
         )
         for space in listed
+        if space.name != USERS
     ]
 
 

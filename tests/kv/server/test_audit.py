@@ -49,20 +49,12 @@ def test_a_follower_records_a_change_once_even_if_the_leader_never_applies_it_an
     assert record[:4] == ("anonymous", "10.0.0.9", "space.create", {"name": "run"})
 
 
-@pytest.mark.parametrize(
-    ("request_", "actor"),
-    [
-        (op.drop_space(USERS), "operator"),
-        (op.in_space(USERS, op.put(AUTH_ENABLED, b"", ttl=0.1)), "cluster"),
-    ],
-)
-def test_authentication_cannot_be_disabled_without_a_record(leader, request_, actor):
-    change(leader, leader.session(ADMIN), 1, request_, ADMIN)
-    leader.now_ms += 900
-    leader.run(ADMIN)
+def test_authentication_cannot_be_disabled_without_a_record(leader):
+    nested = op.txn(then=[op.txn(then=[op.delete(AUTH_ENABLED)])])
+    change(leader, leader.session(ADMIN), 1, op.in_space(USERS, nested), ADMIN)
 
     last = leader.server.audit.take()[-1]
-    assert (last.actor, last.action) == (actor, "auth.disable")
+    assert (last.actor, last.action) == ("operator", "auth.disable")
 
 
 def test_rejected_changes_and_what_a_mere_reader_can_repeat_are_rate_limited(leader):
