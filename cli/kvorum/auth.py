@@ -247,6 +247,8 @@ def enable(admin: Admin) -> None:
     """Require clients to log in.
 
     Anyone who can read cluster.key remains an administrator, so you cannot lock yourself out.
+    If a node does not confirm the change, the command names it and fails, but authentication
+    stays enabled.
     """
     admin.enable_auth()
     report("authentication is enabled", enabled=True)

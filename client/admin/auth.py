@@ -86,9 +86,21 @@ def make_permission(
     return Permission(ACCESS_BITS[access], name, *key_range(prefix, start, end))
 
 
-def enable() -> ClientProcedure[None]:
+def enable(*, confirms_only_if_sharded: bool = False) -> ClientProcedure[None]:
+    """Enable authentication, and raise `OutcomeUnknown` unless every node confirms it.
+
+    With `confirms_only_if_sharded`, a cluster without a sharded space needs only a quorum, as etcd
+    does.
+    """
     yield from call(op.create_space(USERS))
-    yield from _change_users(op.put(AUTH_ENABLED, b""), needs_all_nodes=True)
+    # The change may revoke this client's own access, so only status requests can follow it.
+    members = yield from (_members_if_sharded() if confirms_only_if_sharded else _members())
+    yield from _call_users(op.put(AUTH_ENABLED, b""))
+    if late := (yield from _late_nodes(members, needs_all=True)):
+        raise OutcomeUnknown(
+            f"authentication is enabled, but {_describe(late)} did not confirm it and may serve"
+            " clients without a login; reconnect or stop those nodes, and retry"
+        )
 
 
 def disable() -> ClientProcedure[None]:
@@ -233,36 +245,37 @@ def update_role(role: str, update: Callable[[Permissions], Permissions]) -> Clie
     yield from _update_role(role, update)
 
 
-def _change_users(request: Request[T], *, needs_all_nodes: bool = False) -> ClientProcedure[T]:
+def _change_users(request: Request[T]) -> ClientProcedure[T]:
     """Execute a request that changes users, roles or the authentication setting.
 
     If a sharded keyspace exists, every node checks permissions itself, so this waits for all
-    nodes to apply the change. If a node does not confirm it, this logs a warning or, with
-    `needs_all_nodes`, raises `OutcomeUnknown`.
+    nodes to apply the change. If a node does not confirm it, this logs a warning.
     """
     # The change may revoke this client's own access, so only status requests can follow it.
-    has_regions = (yield from call(list_regions(after=INTEGER_MAX))).spaces
-    members = (yield from known_members()) if has_regions else []
+    members = yield from _members_if_sharded()
     result = yield from _call_users(request)
-    members = [member for member in members if member.kind != "removed"]
-    if not members:
-        return result
-    late = yield from _late_nodes(members, needs_all=needs_all_nodes)
-    if late:
-        nodes = ", ".join(
-            f"node {each.node} at {each.client or 'an unknown address'}" for each in late
-        )
-        if needs_all_nodes:
-            raise OutcomeUnknown(
-                f"authentication is enabled, but {nodes} did not confirm it and may serve"
-                " sharded spaces without a login; reconnect or stop those nodes, and retry"
-            )
+    if late := (yield from _late_nodes(members, needs_all=False)):
         logger.warning(
             "%s did not confirm the change to users and roles, and may use the old ones for"
             " sharded spaces for up to 10 s",
-            nodes,
+            _describe(late),
         )
     return result
+
+
+def _members() -> ClientProcedure[list[ListedMember]]:
+    return [member for member in (yield from known_members()) if member.kind != "removed"]
+
+
+def _members_if_sharded() -> ClientProcedure[list[ListedMember]]:
+    listing = yield from call(list_regions(after=INTEGER_MAX))
+    return (yield from _members()) if listing.spaces else []
+
+
+def _describe(members: list[ListedMember]) -> str:
+    return ", ".join(
+        f"node {each.node} at {each.client or 'an unknown address'}" for each in members
+    )
 
 
 def _late_nodes(
@@ -272,6 +285,8 @@ def _late_nodes(
 
     Unless `needs_all` is set, this does not wait for members that have never responded.
     """
+    if not members:
+        return []
     deadline = monotonic() + CONFIRM_TIMEOUT_S
     late = members
     awaited = {member.node for member in members if needs_all}

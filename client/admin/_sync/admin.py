@@ -358,8 +358,8 @@ class Admin(Linked[Transport]):
         """Enable authentication. Clients must then log in, and their roles limit their access.
 
         Raises:
-            OutcomeUnknown: A sharded space exists, and a node has not confirmed the change. Until
-                that node catches up, it may serve its regions without a login.
+            OutcomeUnknown: A node has not confirmed the change within ten seconds. Authentication
+                is enabled, but until that node catches up, it may serve clients without a login.
         """
         perform(self, auth.enable())
 

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 
 from ....client import AsyncAdmin, NoSuchSpace, Permission, PermissionDenied
-from ....client.admin.auth import Permissions, add_user, set_password, update_role
+from ....client.admin.auth import Permissions, add_user, enable, set_password, update_role
 from ....client.link import perform
 from ....kv.clerk.op.admin import backup_record
 from ....kv.clerk.op.requests import read_changes
@@ -64,7 +64,7 @@ class AuthService:
         roles = await self._user_roles(ROOT, errors.ROOT_USER_NOT_FOUND)
         if ROOT not in roles:
             raise failed(errors.ROOT_ROLE_NOT_FOUND)
-        await self._admin.enable_auth()
+        await perform(self._admin, enable(confirms_only_if_sharded=True))
 
     async def disable(self, _: pb.AuthDisableRequest, __: Context) -> None:
         """Disable authentication."""
