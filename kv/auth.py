@@ -18,6 +18,9 @@ guard that allows nothing. Permissions are checked here:
 - **A transaction across regions** also needs access to the other regions that it names
   (kv/state/sharded/two_phase_checks.py).
 - **A request about the node**, such as listing its clients, is checked by `Logins.require_admin`.
+
+A node that is joining or replaying its log makes none of these checks, and sends every client but
+the operator away (`Logins.can_judge`).
 """
 
 from bisect import bisect_right

@@ -22,12 +22,17 @@ class Authenticator:
 
     The password itself is never sent. The first Login fetches the user's salt. Later Logins send
     a secret that is derived from the password and the salt.
+
+    Attributes:
+        has_password: Whether the secret comes from a password, and so depends on the salt.
     """
 
     def __init__(self, credentials: Credentials | None, forwarding: Forwarding | None) -> None:
         self.forwarding = forwarding
         self._has_credentials = credentials is not None
         self._user, self._password, self.secret, _ = credentials or Credentials()
+        self.has_password = self._has_credentials and not self.secret
+        self._salt: str | None = None
         self.is_required = False
         self.is_operator = bool(self.secret) and not self._user
 
@@ -50,15 +55,14 @@ class Authenticator:
     def request(self, request_id: int) -> Login:
         return Login(request_id, self._user, self.secret.hex())
 
-    def on_response(self, salt: str) -> bool:
-        """Handle the response to a Login request. Return whether the client is now logged in.
+    def salt_request(self, request_id: int) -> Login:
+        return Login(request_id, self._user, "")
 
-        A password login takes two round trips. The first only fetches the salt, and returns False.
-        """
-        if self.secret:
-            return True
-        self.secret = password_secret(self._password, salt)
-        return False
+    def on_salt(self, salt: str) -> None:
+        """Derive the secret from the password, unless the salt is unchanged."""
+        if salt != self._salt:
+            self.secret = password_secret(self._password, salt)
+            self._salt = salt
 
     def on_refused(self) -> None:
         """Handle a rejected login by sending requests anonymously until a server demands a login.

@@ -12,6 +12,7 @@ class Reaction(Enum):
     REDIRECT = auto()  # try the leader that the error names, or else another server
     FIND_REGION = auto()  # the same, and check the route if the error names no server
     LOG_IN = auto()
+    CHECK_LOGIN = auto()  # fail all pending calls, unless a password's salt has changed
     BACK_OFF = auto()  # pause, and try the same server again
     FAIL_IF_GROWING = auto()  # fail the writes that need disk space, and back off
     RESEND_MISSING = auto()  # resend the writes from the one that the error names
@@ -56,7 +57,7 @@ RULES: dict[int, Rule] = {
     ErrorCode.IMPORTING: Rule(Reaction.FAIL_REQUEST, is_certain=True),
     ErrorCode.NOT_EMPTY: Rule(Reaction.FAIL_REQUEST, is_certain=True),
     ErrorCode.BAD_VERSION: Rule(Reaction.FAIL_ALL, is_certain=False),
-    ErrorCode.INVALID_CREDENTIALS: Rule(Reaction.FAIL_ALL, is_certain=False),
+    ErrorCode.INVALID_CREDENTIALS: Rule(Reaction.CHECK_LOGIN, is_certain=False),
     ErrorCode.REGION_SEALED: Rule(Reaction.REROUTE_WRITES, is_certain=False),
     ErrorCode.REGION_GONE: Rule(Reaction.REROUTE_ALL, is_certain=True),
 }

@@ -385,16 +385,26 @@ class RegionSession:
 
     def _on_welcome(self, endpoint: str, reply: Welcome) -> None:
         self._writer.on_welcome(reply)
+        if self._handshake.holds_back(reply.request_id, reply):
+            return
         is_current = self._is_current(endpoint, reply.request_id)
         self._apply(
             self._selector.on_welcome(endpoint, reply.leader, self._now, is_current=is_current)
         )
 
     def _on_login_response(self, endpoint: str, reply: LoginResponse) -> None:
-        if endpoint != self.endpoint:
+        handshake, authenticator = self._handshake, self._shared.authenticator
+        login = handshake.login_in_flight(reply.request_id)
+        if login is None:
             return
-        if self._shared.authenticator.on_response(reply.salt):
-            self._handshake.on_login_ended()
+        if login.secret:
+            handshake.on_login_ended()
+            if held := handshake.held_response:
+                self._HANDLERS[type(held)](self, endpoint, held)
+            return
+        authenticator.on_salt(reply.salt)
+        if authenticator.secret == handshake.refused_secret:
+            self._give_up_login()
         else:
             self._log_in()
 
@@ -476,6 +486,8 @@ class RegionSession:
         if reaction is Reaction.FAIL_ALL or is_closed_to_login:
             if endpoint == self.endpoint:
                 self._on_fatal_error(ErrorCode(reply.code))
+        elif reaction is Reaction.CHECK_LOGIN:
+            self._on_login_refused(reply)
         elif reaction is Reaction.BACK_OFF and self._handshake.owns(reply):
             self._apply(self._selector.on_login_refused(self._now))
         elif reaction is Reaction.FAIL_REQUEST and self._handshake.owns(reply):
@@ -486,15 +498,25 @@ class RegionSession:
             self._on_call_refused(endpoint, reply, reaction)
 
     def _on_fatal_error(self, code: ErrorCode) -> None:
-        authenticator = self._shared.authenticator
         if code is not ErrorCode.IMPORTING:  # that says nothing about the credentials
-            authenticator.on_refused()
-        if code is ErrorCode.INVALID_CREDENTIALS:
-            self._handshake.on_login_ended()
-            self._completed += self.fail_all(authenticator.refusal)
+            self._shared.authenticator.on_refused()
+        self._handshake.repeat()  # or later calls would skip the check of the version
+        self._completed += self.fail_all(code)
+
+    def _on_login_refused(self, reply: ErrorResponse) -> None:
+        if self._handshake.login_in_flight(reply.number) is None:
+            return
+        if self._shared.authenticator.has_password:
+            request = self._handshake.check_salt(self._next_id(), self._now)
+            self._outbox.append((self.endpoint, request))
         else:
-            self._handshake.repeat()  # or later calls would skip the check of the version
-            self._completed += self.fail_all(code)
+            self._give_up_login()
+
+    def _give_up_login(self) -> None:
+        authenticator = self._shared.authenticator
+        authenticator.on_refused()
+        self._handshake.on_login_ended()
+        self._completed += self.fail_all(authenticator.refusal)
 
     def _on_region_error(self, endpoint: str, reply: ErrorResponse, reaction: Reaction) -> None:
         """Handle an error that says that the region is gone, sealed or not on that node."""
@@ -510,7 +532,7 @@ class RegionSession:
             self._check_route()
         if reply.session:
             self._on_call_refused(endpoint, reply, reaction)
-        else:
+        elif not self._handshake.holds_back(reply.number, reply):
             is_current = self._is_current(endpoint, reply.number)
             self._apply(
                 self._selector.on_region_missing(reply.leader, self._now, is_current=is_current)

@@ -47,7 +47,7 @@ from .pauses import is_long
 from .proposals import Pending, Proposals
 from .reads import Reads
 from .renewals import Renewals
-from .replica import RegionSetup, Replica
+from .replica import PARKED_MS_MAX, RegionSetup, Replica
 from .scheduler import Job, Lane, ReadScheduler
 from .shared import NodeServices
 from .storage_status import StorageStatus
@@ -122,7 +122,6 @@ class Region:
         self._scan_pace = node.scan_pace
         self._audit = node.audit
         self._containment = node.containment
-        self._startup_index = setup.commit_index
         self._timer = _Timer.IDLE
         self._should_try_proposing = False  # see `request_turn`
         self._busy_due_ms = 0
@@ -181,6 +180,8 @@ class Region:
         has_entries = self.applier.needs_turn
         if has_entries:
             self.applier.turn()
+            if replica.is_catching_up:
+                replica.update_catching_up()
 
         is_timer_due = self._timer is _Timer.DUE
         if is_timer_due:
@@ -194,7 +195,7 @@ class Region:
         has_jobs_left = False
         if self._scheduler.size:  # its jobs are the reads, the lease renewals and the watches
             # Reads must not return older data after a restart than before it.
-            is_replaying = replica.machine.applied_index < self._startup_index
+            is_replaying = replica.is_replaying
             # Nor may they return keys that ran out while the node was stopped. On a full disk,
             # expiring those might never finish.
             is_expiring = replica.has_expiry_backlog and self._disk.has_space
@@ -327,7 +328,7 @@ class Region:
         if self._system_duties:
             self._system_duties.report_level(now_ms)
         if replica.parked:
-            replica.release_parked()
+            replica.release_parked(0 if replica.is_caught_up_leader else PARKED_MS_MAX)
         self.applier.report()
         self.watches.run(self.watches.expire, now_ms)
         if now_ms >= self._busy_due_ms:

@@ -188,7 +188,8 @@ class Replica:
             quotas and the catalog in `system`, and not in its own log.
         is_leader: Whether this node believes that it leads the region.
         clock: The time that has not been logged yet. It runs only on the leader.
-        parked: The requests that wait for a leader to be elected.
+        parked: The requests that wait for a leader to be elected, or for this one to catch up.
+        is_catching_up: Whether it was joining or replaying at the end of its last turn.
         has_expiry_backlog: Whether something that ran out while the node was stopped may be left.
     """
 
@@ -208,6 +209,7 @@ class Replica:
         self.timers = timers
         self.system = system
         self.load()
+        self.update_catching_up()
         self.has_expiry_backlog = setup.counts_downtime and not self.machine.is_sealed
 
     @property
@@ -237,6 +239,11 @@ class Replica:
         )
 
     @property
+    def is_replaying(self) -> bool:
+        """Whether this node has yet to apply entries that were committed before it started."""
+        return self.machine.applied_index < self._setup.commit_index
+
+    @property
     def leader_endpoint(self) -> str:
         """The leader's client address, or an empty string if it is unknown."""
         return self.system.endpoints.get(node_of(self.role.leader_id), "")
@@ -249,6 +256,10 @@ class Replica:
     def load(self) -> None:
         """Load the state machine from disk."""
         self.machine = load_machine(self._setup.machine_factory, self.state, self._setup.log_base)
+
+    def update_catching_up(self) -> None:
+        """Check whether the replica is still joining or replaying. Neither can begin again."""
+        self.is_catching_up = self.is_joining or self.is_replaying
 
     def update_expiry_backlog(self) -> None:
         """Check whether anything is still overdue. No log entry may be partly applied."""
@@ -285,14 +296,23 @@ class Replica:
     def redirect(self, client: bytes, session: int, number: int) -> None:
         """Send the client a NOT_LEADER error with the leader's address.
 
-        If no leader is known, hold the response briefly in case one is elected.
+        If no leader is known, hold the response briefly in case one is elected. A leader that is
+        not ready for the request holds it too, because the client would come straight back.
         """
-        if self.leader_endpoint or len(self.parked) >= PARKED_MAX:
+        has_other_leader = self.leader_endpoint and not self.is_leader
+        if has_other_leader or len(self.parked) >= PARKED_MAX:
             self.refuse(client, session, number, ErrorCode.NOT_LEADER)
         else:
             self.parked.append(_Parked(self.timers.now_ms, client, session, number))
 
-    def release_parked(self, age_ms: int = PARKED_MS_MAX) -> None:
+    def turn_away(self, client: bytes, session: int, number: int) -> None:
+        """Like `redirect`, for a request that another node may serve even without a leader."""
+        if self.is_leader:
+            self.redirect(client, session, number)
+        else:
+            self.refuse(client, session, number, ErrorCode.NOT_LEADER)
+
+    def release_parked(self, age_ms: int) -> None:
         """Refuse the requests that have waited for a leader for at least `age_ms`."""
         while self.parked and self.timers.now_ms - self.parked[0].since_ms >= age_ms:
             _, client, session, number = self.parked.popleft()

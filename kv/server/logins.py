@@ -8,6 +8,7 @@ from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from ..audit.auditor import Auditor
 from ..region.region import Region
+from ..region.replica import Replica
 from ..region.shared import SystemReplica
 from ..shares import user_account
 from .rate_limiter import RateLimiter
@@ -70,13 +71,23 @@ class Logins:
         del self._logins[client]
         return None
 
+    def can_judge(self, client: bytes) -> bool:
+        """Return whether this node knows enough to decide what a connection may do.
+
+        A node that is joining or replaying its log passes through old versions of the users, in
+        which authentication may be disabled. The operator's permissions depend on none of them.
+        """
+        return not self._replica.is_catching_up or self.user_of(client) == OPERATOR
+
     def require_admin(self, client: bytes, request_id: int, action: str) -> bool:
         """Return whether a connection has all permissions. If not, refuse its request."""
+        if not self.can_judge(client):
+            self._replica.refuse(client, 0, request_id, ErrorCode.NOT_LEADER)
+            return False
         if self._system.machine.auth.guard(self.user_of(client)) is None:
             return True
         self.audit_denial(client, action)
-        system = self._regions[SYSTEM_REGION].replica
-        system.refuse(client, 0, request_id, ErrorCode.PERMISSION_DENIED)
+        self._replica.refuse(client, 0, request_id, ErrorCode.PERMISSION_DENIED)
         return False
 
     def audit_rejection(self, client: bytes, operation: Operation, code: int) -> None:
@@ -88,36 +99,40 @@ class Logins:
         user = self.user_of(client)
         self._audit.on_attempt(client, user, (action, {}), ErrorCode.PERMISSION_DENIED)
 
-    def log_in(self, client: bytes, request: Login, now_ms: int) -> LoginResponse | ErrorResponse:
-        """Authenticate a connection, or return the user's salt if the request has no secret."""
+    def log_in(self, client: bytes, request: Login, now_ms: int) -> None:
+        """Authenticate a connection, or send it the user's salt if the request has no secret."""
         name = request.user.encode()
         request_id = request.request_id
-        # A joining node may not know the user.
-        if self._regions[SYSTEM_REGION].replica.is_joining and name != OPERATOR:
-            return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
+        if self._replica.is_catching_up and name != OPERATOR:
+            self._replica.turn_away(client, 0, request_id)
+            return
         # A closed cluster may not have the user yet. The client must not conclude that its login
         # is wrong, or derive its secret from a fake salt.
         is_closed = self._system.machine.catalog.backups.is_restoring and name != OPERATOR
         if is_closed and not self._is_admin(name):
-            return ErrorResponse(0, request_id, ErrorCode.IMPORTING, "")
+            self._refuse_for_good(client, request, ErrorCode.IMPORTING)
+            return
         if not request.secret:
-            return LoginResponse(request_id, "", self._salt(name))
+            self._respond(client, LoginResponse(request_id, "", self._salt(name)))
+            return
         secret = self._choose_secret(request.secret)
         is_throttled = self._failed_logins.is_exhausted(digest_of(name), now_ms)
         is_password = len(secret) == PASSWORD_BYTES and not matches_any(secret, self._operator)
         if is_password and is_throttled:
             self._audit.on_login(client, name, ErrorCode.OVERLOADED)
-            return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
+            self._respond(client, ErrorResponse(0, request_id, ErrorCode.OVERLOADED, ""))
+            return
         if not matches_any(secret, self._digests(name)):
             self._failed_logins.add(digest_of(name))
             self._audit.on_login(client, name, ErrorCode.INVALID_CREDENTIALS)
             code = ErrorCode.IMPORTING if is_closed else ErrorCode.INVALID_CREDENTIALS
-            return ErrorResponse(0, request_id, code, "")
+            self._refuse_for_good(client, request, code)
+            return
         if len(self._logins) >= LOGINS_MAX:
             del self._logins[next(iter(self._logins))]
         self._logins[client] = name, secret
         self._audit.on_login(client, name, ErrorCode.OK)
-        return LoginResponse(request_id, request.user, "")
+        self._respond(client, LoginResponse(request_id, request.user, ""))
 
     def on_forward(self, client: bytes, request: Forward) -> None:
         """Believe what a gateway says about its clients, if it has the cluster key."""
@@ -131,6 +146,21 @@ class Logins:
     def log_out_all(self) -> None:
         """Require every connection to log in again."""
         self._logins.clear()
+
+    @property
+    def _replica(self) -> Replica:
+        return self._regions[SYSTEM_REGION].replica
+
+    def _refuse_for_good(self, client: bytes, request: Login, code: ErrorCode) -> None:
+        """Refuse a login, or redirect it to the leader if this node may have missed a change."""
+        is_operator = request.user.encode() == OPERATOR  # its secret is not in the log
+        if is_operator or self._replica.is_caught_up_leader:
+            self._respond(client, ErrorResponse(0, request.request_id, code, ""))
+        else:
+            self._replica.redirect(client, 0, request.request_id)
+
+    def _respond(self, client: bytes, response: LoginResponse | ErrorResponse) -> None:
+        self._replica.outbox.replies.append((client, response))
 
     def _choose_secret(self, offered: str) -> bytes:
         """Decode a login's secret. During a key rotation, the operator may offer two."""

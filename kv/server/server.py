@@ -78,7 +78,7 @@ from ..placement.placement import CONFIRMATION, Placement
 from ..region.disk_queue import DiskQueue
 from ..region.proposals import Pending
 from ..region.region import Region
-from ..region.replica import RegionSetup
+from ..region.replica import RegionSetup, Replica
 from ..region.scan_pace import ScanPace
 from ..region.shared import (
     JOBS_BYTES_MAX,
@@ -103,8 +103,9 @@ from .flush import FlushLimits, FlushPolicy
 from .logins import Logins
 from .metrics import ProcessProbe, ServerMetrics
 
-_WatchRequest = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
-_RegionRequest = WriteRequest | ReadRequest | OpenSession | Hello | StatusRequest | _WatchRequest
+# The requests to a region that need no permission.
+_PublicRequest = Hello | StatusRequest | ContinueWatch | CloseWatch | CheckWatches
+_RegionRequest = WriteRequest | ReadRequest | OpenSession | OpenWatch | _PublicRequest
 _NodeRequest = Introduction | Login | Forward | DefragmentRequest | BootstrapRequest | AdminRequest
 
 
@@ -249,6 +250,9 @@ class Server:
         """Handle a request. If it has to go through the log, only check it and return it."""
         region.batch_delay.on_request(client)
         self._pending[region.id] = None
+        if not (self._logins.can_judge(client) or isinstance(request, _PublicRequest)):
+            _turn_away(region.replica, client, request)
+            return None
         write = None
         if isinstance(request, WriteRequest):
             try:
@@ -340,8 +344,7 @@ class Server:
         if isinstance(request, Introduction):
             self.work.on_introduction(client, request)
         elif isinstance(request, Login):
-            response = self._logins.log_in(client, request, self.timers.now_ms)
-            self._outbox.replies.append((client, response))
+            self._logins.log_in(client, request, self.timers.now_ms)
         elif isinstance(request, Forward):
             self._logins.on_forward(client, request)
         elif isinstance(request, DefragmentRequest):
@@ -472,6 +475,14 @@ class Server:
         self._flush_policy.forget(region)
         self._admin.on_region_stopped(region)
         self.metrics.discard_batch(region)
+
+
+def _turn_away(replica: Replica, client: bytes, request: _RegionRequest) -> None:
+    if isinstance(request, OpenWatch):
+        # A delayed redirect could arrive after the client has reopened the watch here.
+        replica.refuse(client, 0, request.request_id, ErrorCode.NOT_LEADER)
+    else:
+        replica.turn_away(client, *_numbers_of(request))
 
 
 def _numbers_of(request: ClientRequest) -> tuple[int, int]:

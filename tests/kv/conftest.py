@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from functools import partial
+from typing import Any
 
 import pytest
 
@@ -252,10 +253,10 @@ def status_and_counters(node, raft):
     return status, dict(counters.counters)
 
 
-def apply(node, *requests: Request[bool]):
-    """Commit and apply the requests as an entry that belongs to no session."""
+def apply(node, *requests: Request[Any]):
+    """Commit and apply the requests as an entry that belongs to no session. Return responses."""
     operations = tuple(encode_operation(request.command) for request in requests)
     payload = encode_payload(Payload(FEATURE_LEVEL, 0, 0, (), operations=operations))
     entry = Entry(node.term, COMMAND, payload)
     node.server.on_raft(Committed(SYSTEM_REGION, node.machine.applied_index + 1, (entry,)))
-    node.turn()
+    return node.turn()

@@ -28,7 +28,7 @@ from ....client import (
 from ....client.link import perform
 from ....config import split_endpoint
 from ....kv.clerk.login import Forwarding
-from ....kv.clerk.op.requests import read_changes
+from ....kv.clerk.op.admin import backup_record
 from ....kv.commands.audit import RecordDenial
 from ....kv.commands.command import Name, Value
 from ....messages.access import AUTH_ENABLED, USERS
@@ -239,16 +239,22 @@ class Callers:
         return self.login.rpartition(".")[0]
 
     async def require_user(self) -> None:
-        """Raise PermissionDenied if a node rejects the caller's login, or the lack of one.
+        """Raise an error if the nodes require a login, and none accepts the caller's.
 
         This passes if no node can serve reads, so that an operator can still get their status.
+
+        Raises:
+            PermissionDenied: The login is missing or wrong.
+            Unavailable: No node accepts the login, and there is no leader to refuse it.
         """
+        read = backup_record()._replace(timeout=CHECK_TIMEOUT_S)  # it needs no permission
         try:
-            await self._check(read_changes(timeout=CHECK_TIMEOUT_S))
+            await self._check(read)
         except PermissionDenied:
             raise
         except KvorumError:
-            return
+            if self.login and await self._demands_login(read):
+                raise
 
     async def require_admin(self) -> None:
         """Raise PermissionDenied unless the caller is an administrator or needs no login."""
@@ -299,6 +305,13 @@ class Callers:
                 await self.clerk.call(read._replace(timeout=CHECK_TIMEOUT_S))
             except KvorumError:
                 raise denied from None
+
+    async def _demands_login(self, read: Request[Any]) -> bool:
+        try:
+            await self._anonymous.call(read._replace(consistency=STALE))
+        except KvorumError as error:
+            return isinstance(error, PermissionDenied)
+        return False
 
     def _follow_rotation(self) -> None:
         self._secrets_checked_at = time()

@@ -1,8 +1,17 @@
 """Logging in when a server demands authentication."""
 
+from random import Random
+
+import pytest
+
+from kvorum.kv.clerk import op
+from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.outcomes import Failed, Ok
+from kvorum.kv.clerk.reads import ReadCall
+from kvorum.kv.commands import encode
 from kvorum.messages.access import Credentials, password_secret
 from kvorum.messages.client import (
+    LINEARIZABLE,
     ErrorResponse,
     Hello,
     Login,
@@ -11,7 +20,7 @@ from kvorum.messages.client import (
     ReadResponse,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.clerk.harness import unauthenticated_client, welcome
+from tests.kv.clerk.harness import Harness, unauthenticated_client, welcome
 
 
 def test_only_the_salted_secret_is_sent_never_the_password():
@@ -65,3 +74,69 @@ def test_a_wrong_password_fails_the_pending_calls():
     assert client.completed == [("k", Failed(ErrorCode.INVALID_CREDENTIALS))]
 
     client.send_read()  # sent without a login, in case authentication is disabled by now
+
+
+def next_login(client: Harness) -> tuple[str, Login]:
+    """Run a turn, and return the Login that it sends, with its endpoint."""
+    (sent,) = [(endpoint, each) for endpoint, each in client.turn() if isinstance(each, Login)]
+    return sent
+
+
+def refuse_password(salt_now: str) -> Harness:
+    """Return a client whose password was refused, and which has then fetched this salt."""
+    client, _, _ = unauthenticated_client(Credentials("ann", "password"))
+    endpoint, login = next_login(client)
+    client.receive(endpoint, LoginResponse(login.request_id, "", "first"))
+    _, login = next_login(client)
+    client.receive(endpoint, ErrorResponse(0, login.request_id, ErrorCode.INVALID_CREDENTIALS, ""))
+    _, login = next_login(client)
+    assert not login.secret and not client.completed
+    client.receive(endpoint, LoginResponse(login.request_id, "", salt_now))
+    return client
+
+
+def test_a_refused_password_is_tried_again_if_its_salt_has_changed():
+    client = refuse_password(salt_now="second")
+
+    _, login = next_login(client)
+
+    assert login.secret == password_secret("password", "second").hex()
+    assert not client.completed
+
+
+def test_a_refused_password_fails_the_calls_if_its_salt_is_unchanged():
+    client = refuse_password(salt_now="first")
+
+    assert client.turn() == []
+    assert client.completed == [("k", Failed(ErrorCode.INVALID_CREDENTIALS))]
+
+
+def test_a_client_follows_the_welcome_once_it_has_logged_in():
+    client, endpoint, _ = unauthenticated_client(Credentials("ann", secret=b"right"))
+    ((_, hello), (_, login)) = client.turn()
+    assert isinstance(hello, Hello) and isinstance(login, Login)
+
+    client.receive(endpoint, welcome(hello.request_id, "leader"))
+    client.receive(endpoint, LoginResponse(login.request_id, "ann", ""))
+
+    assert client.turn_types() == [("leader", Hello), ("leader", Login)]
+
+
+@pytest.mark.parametrize("holds_region", [False, True])
+def test_a_session_with_another_region_awaits_the_verdict_of_the_clusters_leader(holds_region):
+    client = Harness()
+    client.core = ClerkCore(("a",), Random(1), client.now, Credentials("ann", secret=b"wrong"))
+    client.core.read(LINEARIZABLE, ReadCall("k", encode(op.get("k").command), 5.0), region=7)
+    (read,) = [each for _, each in client.turn() if isinstance(each, ReadRequest)]
+    client.receive("a", ErrorResponse(0, read.request_id, ErrorCode.UNAUTHENTICATED, ""))
+    _, first = next_login(client)
+    client.receive("a", ErrorResponse(0, first.request_id, ErrorCode.NOT_LEADER, "b"))
+    ((_, hello), (_, login)) = client.turn()
+    assert isinstance(hello, Hello) and isinstance(login, Login)
+
+    missing = ErrorResponse(0, hello.request_id, ErrorCode.REGION_NOT_FOUND, "a")
+    client.receive("b", welcome(hello.request_id, "a") if holds_region else missing)
+    client.receive("b", ErrorResponse(0, login.request_id, ErrorCode.INVALID_CREDENTIALS, ""))
+    client.turn()
+
+    assert client.completed == [("k", Failed(ErrorCode.INVALID_CREDENTIALS))]

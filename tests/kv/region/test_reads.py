@@ -1,14 +1,26 @@
 """Batching, consistency and fairness of reads."""
 
+from kvorum.kv.clerk import op
 from kvorum.kv.commands.command import STEP_BYTES
 from kvorum.kv.region import scheduler
 from kvorum.kv.region.batch_delay import BATCH_MS
 from kvorum.kv.region.scheduler import OPERATION_STEPS, READ_INDEXES_MAX
-from kvorum.messages.client import LEASE, STALE, ErrorResponse, ReadResponse
+from kvorum.messages.access import digest_of
+from kvorum.messages.client import LEASE, STALE, ErrorResponse, Login, ReadResponse
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
 from kvorum.sim.nodes.backlog import backlog
-from tests.kv.conftest import FOLLOWER, LIMITS, Node, get, open_session, put, refusals
+from tests.kv.conftest import (
+    FOLLOWER,
+    LIMITS,
+    NODE_INFO,
+    Node,
+    apply,
+    get,
+    put,
+    refusals,
+)
+from tests.kv.server.users import OPERATOR_SECRET
 
 
 def test_the_reads_of_a_turn_share_one_read_index_per_consistency(node):
@@ -84,29 +96,27 @@ def test_expensive_reads_end_the_turn_and_are_limited_per_client(monkeypatch):
     assert follower.send(b"greedy", long, long)[0][1].code == ErrorCode.OVERLOADED
 
 
+def replaying_node(entries: int) -> Node:
+    """Return a node that replays its log. Only the operator's reads get as far as its scheduler."""
+    info = NODE_INFO._replace(operator_digest=digest_of(OPERATOR_SECRET))
+    node = Node(committed=entries, info=info)
+    node.send(b"reader", Login(1, "", OPERATOR_SECRET.hex()))
+    return node
+
+
 def test_after_a_restart_stale_reads_wait_for_the_previous_commit_index():
-    node = Node(committed=2)
-    session = node.session()
+    node = replaying_node(entries=2)
+    apply(node, op.put("k", "old"))
 
     assert node.send(b"reader", get(7, b"k", consistency=STALE)) == []
-    node.run(b"clerk", put(session, 1))
-    assert node.send(b"reader", get(8, b"k", consistency=STALE)) == [
-        (b"reader", ReadResponse(8, 2, 0, (b"v",)))
-    ]
+    replies = apply(node, op.put("k", "new"))
 
-
-def test_waiting_stale_reads_are_served_once_the_node_has_caught_up():
-    node = Node(committed=1)
-    node.send(b"reader", get(7, b"k", consistency=STALE))
-
-    replies = node.run(b"clerk", open_session(1, 1))
-
-    assert (b"reader", ReadResponse(7, 1, 0, (None,))) in replies
+    assert replies == [(b"reader", ReadResponse(7, 3, 0, (b"new",)))]
     assert not any(backlog(node.server))
 
 
 def test_waiting_stale_reads_are_limited():
-    node = Node(committed=1)
+    node = replaying_node(entries=1)
 
     replies = node.send(b"reader", *(get(number, b"k", consistency=STALE) for number in range(4)))
 

@@ -21,8 +21,10 @@ from kvorum.messages.client import (
     WriteRequest,
 )
 from kvorum.messages.errors import ErrorCode
+from kvorum.messages.local import RoleChanged
 from kvorum.messages.payload import REQUESTS_MAX
-from tests.kv.conftest import get, open_session, open_watch, put
+from kvorum.messages.peer import SYSTEM_REGION
+from tests.kv.conftest import FOLLOWER, LEADER, apply, get, open_session, open_watch, put, refusals
 from tests.kv.server.users import ANN, GUESS, KEY, OPERATOR_SECRET, OTHER, SECRET, change
 
 
@@ -100,6 +102,40 @@ def test_password_guesses_are_throttled(node):
     node.now_ms += 1_000
     node.turn()
     assert node.send(ANN, Login(1, "ann", SECRET.hex())) == [(ANN, LoginResponse(1, "ann", ""))]
+
+
+def test_a_follower_accepts_valid_logins_and_leaves_wrong_ones_to_the_leader(node):
+    node.server.on_raft(FOLLOWER)
+    valid = Login(1, "ann", SECRET.hex())
+    assert node.send(ANN, valid) == [(ANN, LoginResponse(1, "ann", ""))]
+
+    replies = node.send(OTHER, *[Login(1, "ann", GUESS)] * FAILED_LOGINS_MAX)
+
+    assert set(refusals(replies)) == {(ErrorCode.NOT_LEADER, "two:2")}
+    assert refusals(node.send(OTHER, valid)) == [(ErrorCode.OVERLOADED, "")]
+    assert refusals(node.send(OTHER, Login(1, "", GUESS))) == [(ErrorCode.INVALID_CREDENTIALS, "")]
+
+
+def test_a_new_leader_refuses_no_login_until_it_has_applied_an_entry_of_its_term(node):
+    node.term += 1
+    node.server.on_raft(LEADER._replace(term=node.term))
+    assert node.send(OTHER, Login(1, "ann", GUESS)) == []
+
+    node.now_ms += 100
+    assert refusals(apply(node)) == [(ErrorCode.NOT_LEADER, "one:1")]
+
+    replies = node.send(OTHER, Login(2, "ann", GUESS))
+    assert refusals(replies) == [(ErrorCode.INVALID_CREDENTIALS, "")]
+
+
+def test_a_node_without_a_leader_slows_down_a_client_whose_login_it_does_not_know(node):
+    """Its retries would otherwise use up the guesses, and lock the user out."""
+    node.server.on_raft(RoleChanged(SYSTEM_REGION, "follower", 0, node.term))
+    assert node.send(OTHER, Login(1, "ann", GUESS)) == []
+
+    node.now_ms += 1_000
+
+    assert refusals(node.turn()) == [(ErrorCode.NOT_LEADER, "")]
 
 
 def test_logins_end_when_the_listener_is_reset(node):

@@ -25,7 +25,6 @@ from kvorum.messages.client import (
     CloseWatch,
     ErrorResponse,
     Hello,
-    Login,
     OpenSession,
     OpenWatch,
     ReadRequest,
@@ -47,7 +46,6 @@ from kvorum.messages.payload import Payload, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, LimitWrites
 from kvorum.messages.regions import HOT, INDIVISIBLE, peer_id
 from tests.kv.conftest import (
-    FOLLOWER,
     LIMITS,
     NODE_INFO,
     Node,
@@ -266,14 +264,6 @@ def test_exceeding_the_quota_raises_an_alarm_that_blocks_new_data_until_disarmed
     node.durable.flush()
     node.server.on_state_writer(StateFlushed(SYSTEM_REGION))
     assert run(node, small) == [ErrorCode.OK]
-
-
-def test_a_node_that_is_rejoining_serves_no_stale_reads_or_logins_from_its_empty_state():
-    node = Node(FOLLOWER, info=NODE_INFO._replace(server_id=1 + 2**16))
-
-    replies = node.send(b"clerk", get(1, b"k", consistency=STALE), Login(2, "ann", ""))
-
-    assert [reply.code for _, reply in replies] == [ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED]
 
 
 def test_appends_are_limited_by_the_leaders_setting_on_every_replica(node):
