@@ -36,6 +36,12 @@ NEXT_STEPS = {
     Stage.RETIRED: "Give remote clients only this public key, so that they distrust the old one.",
 }
 
+ALREADY_ROTATING = (
+    f"a rotation was already under way, so no new secret was created. If {FILE} may have been"
+    " stolen since it began, the thief has the new secret too: finish this rotation, and then"
+    " start another"
+)
+
 force_option = click.option(
     "--force", is_flag=True, help="Proceed even if that cuts off nodes or costs a quorum."
 )
@@ -139,7 +145,10 @@ def introduce(selector: Selector, *, force: bool) -> None:
 
     The nodes keep using the old secret. Run this on one host only, and copy the file to the others.
     """
-    _take_step(select_local(selector), Stage.INTRODUCED, force=force)
+    cluster = select_local(selector)
+    if read_key(cluster.data).stage is not Stage.RETIRED:
+        warn(ALREADY_ROTATING)
+    _take_step(cluster, Stage.INTRODUCED, force=force)
 
 
 @key.command(examples=["kvorum key switch"])

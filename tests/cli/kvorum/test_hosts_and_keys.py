@@ -76,6 +76,20 @@ def test_multi_host_cluster_needs_an_explicitly_created_key(sandbox, capsys):
     assert read_key(sandbox.data) == key
 
 
+def test_a_repeated_introduction_says_that_it_creates_no_secret(sandbox, capsys):
+    assert sandbox.run("key", "create") == 0
+    assert sandbox.run("key", "introduce", "--force") == 0
+    assert "under way" not in capsys.readouterr().err
+    introduced = read_key(sandbox.data)
+
+    assert sandbox.run("key", "introduce", "--force") == 0
+
+    warning = capsys.readouterr().err
+    assert "already under way" in warning
+    assert "finish this rotation, and then start another" in warning
+    assert read_key(sandbox.data) == introduced
+
+
 def test_corrupt_key_is_rejected(sandbox, capsys):
     sandbox.data.mkdir()
     key = {"cluster": "5f3a91c2d07b", "secret": zmq.curve_keypair()[1].decode()}
