@@ -17,6 +17,8 @@ guard that allows nothing. Permissions are checked here:
   a node's copy of them may be outdated, its sharded regions serve only the operator.
 - **A transaction across regions** also needs access to the other regions that it names
   (kv/state/sharded/two_phase_checks.py).
+- **A write to the users during a restore** needs the restore's session or an administrator's
+  login, even while authentication is disabled (kv/state/key_writer.py).
 - **A request about the node**, such as listing its clients, is checked by `Logins.require_admin`.
 
 A node that is joining or replaying its log makes none of these checks, and sends every client but
@@ -163,9 +165,16 @@ class Authorizer:
                 return None
         return self._users.get(name)
 
+    def is_admin(self, name: bytes | None) -> bool:
+        """Return whether a user may do everything even if authentication is enabled."""
+        return name == OPERATOR or any(each.actions & ADMIN for each in self._permissions(name))
+
     def _load_guard(self, name: bytes | None) -> Guard | None:
-        if name == OPERATOR or not self.is_enabled:
+        if not self.is_enabled or self.is_admin(name):
             return None
+        return Guard(self._permissions(name))
+
+    def _permissions(self, name: bytes | None) -> list[Permission]:
         user = None if name is None else self.user(name)
         permissions: list[Permission] = []
         for role in user.roles if user else ():
@@ -174,5 +183,4 @@ class Authorizer:
                 permissions += decode_role(value) if value is not None else ()
             except CodecError:
                 continue  # a malformed role grants nothing
-        is_admin = any(permission.actions & ADMIN for permission in permissions)
-        return None if is_admin else Guard(permissions)
+        return permissions

@@ -3,7 +3,8 @@
 from typing import NamedTuple
 
 from ...messages.errors import ErrorCode
-from .command import Name, Rejected, Txn, Value, View
+from .command import Bound, Name, Rejected, Txn, Value, View
+from .delete import DeleteRange
 from .spec import Cost, Kind, Scope, always, declare
 
 
@@ -27,13 +28,23 @@ class RecordExport(NamedTuple):
 
 @declare(63, Kind.WRITE, Scope.CLUSTER, audit=("backup.restore_region", "name", "region"))
 class RecordRegionRestore(NamedTuple):
-    """Record that the missing keys of a region are about to be restored from a backup."""
+    """Record that the missing keys of a region are about to be restored from a backup.
+
+    The user must be allowed to write all of the region, or all of the space if it has no such
+    region. Returns whether the sharded space exists.
+    """
 
     name: Name  # of the region's space
     region: int
 
     def apply(self, txn: Txn) -> bool:
-        return bool(txn.sharded_spaces(self.name))
+        region = txn.regions.regions.get(self.region)
+        if region is not None and region.space == self.name:
+            start, end = region.start, region.end
+        else:
+            start, end = b"", b""
+        txn.authorize(DeleteRange(Bound(start), Bound(end), self.name))  # as for any write to it
+        return self.name in txn.regions.spaces
 
 
 @declare(

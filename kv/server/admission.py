@@ -91,6 +91,11 @@ class Admission:
         if problem := self._check_write(replica, client, user, operations):
             self._refuse_write(replica, client, request, *problem)
             return None
+        system = self._system.machine
+        is_closed = system.catalog.backups.closed_by
+        if is_closed and user is None and restores.needs_login(system, session, operations):
+            self._refuse_write(replica, client, request, 0, ErrorCode.UNAUTHENTICATED)
+            return None
         if user and operations and operations[0][OPCODE] == _PREPARE:
             guard = self._system.machine.auth.guard(user)
             operations = (limit_lock(operations[0], guard), *operations[1:])

@@ -31,7 +31,9 @@ class AdminWriter:
 
     def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
         txn = self._txn
-        if name != USERS:
+        if name == USERS:
+            txn.check_users_open()
+        else:
             txn.check_open()
         if name in txn.catalog.spaces or name in txn.regions.spaces:
             return False

@@ -99,7 +99,14 @@ class BaseTxn(ReadView, ABC):
         return self.machine.settings.wall_ms
 
     def keys(self, space: bytes | None) -> "SpaceWriter":
+        if space == USERS:
+            self.check_users_open()
         return SpaceWriter(self, self._space(space))
+
+    def check_users_open(self) -> None:
+        """Reject the command if an unfinished restore keeps its client out of the users' space."""
+        if self.backups.is_restoring and not self.machine.auth.is_admin(self.user):
+            self.check_open()
 
     def try_put_all(self, space: bytes | None, items: Sequence[tuple[bytes, bytes]]) -> bool:
         try:

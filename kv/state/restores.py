@@ -1,11 +1,12 @@
 """Keeps clients out during a restore, and a restore out of an open cluster (decision 0081)."""
 
+from ...messages.access import USERS
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
-from ..commands import OPCODE, OPCODES
+from ..commands import OPCODE, OPCODES, TRANSACTION, decode, operations_in
 from ..commands.backups import BeginRestore
-from ..commands.spaces import ListSpaces
-from ..commands.spec import Scope, opcodes_where
+from ..commands.spaces import CreateSpace, ListSpaces
+from ..commands.spec import Scope, accesses_of, opcodes_where
 from .interface import Machine
 
 WITHOUT_KEYS = opcodes_where(lambda spec: spec.scope is Scope.REGION)
@@ -23,8 +24,35 @@ def is_overtaken(system: Machine, session: int, operations: tuple[Operation, ...
     return (
         record.is_restore_session(session)
         and not record.is_restoring
-        and any(operation[OPCODE] not in _HARMLESS for operation in operations)
+        and not all(map(_is_harmless, operations))
     )
+
+
+def _is_harmless(operation: Operation) -> bool:
+    if operation[OPCODE] != TRANSACTION:
+        return operation[OPCODE] in _HARMLESS
+    # What follows a BeginRestore runs only if that has closed the cluster again.
+    _, compares, then, _ = operation
+    return not compares and bool(then) and then[0][OPCODE] == OPCODES[BeginRestore]
+
+
+def needs_login(system: Machine, session: int, operations: tuple[Operation, ...]) -> bool:
+    """Return whether a restore allows these writes only to an administrator who has logged in.
+
+    A client logs in only when a node demands it, which none otherwise does while authentication is
+    disabled. The rule itself is enforced when a write is applied, by `check_users_open`.
+    """
+    record = system.catalog.backups
+    if not (record.is_restoring and record.keeps_out(session)):
+        return False
+    return any(_uses_users(each) for operation in operations for each in operations_in(operation))
+
+
+def _uses_users(operation: Operation) -> bool:
+    command = decode(operation)
+    if type(command) is CreateSpace:
+        return command.name == USERS
+    return any(access.space == USERS for access in accesses_of(command))
 
 
 def sharded_error(
