@@ -88,6 +88,7 @@ class Backup:
             prevents that, and later backups then do not have this one in their past. It is None
             if that write has had no result, as when the disks of all followers are full.
         lacks_users: Whether users and roles are left out, because the client cannot read them.
+        excludes_users: Whether they are left out on request.
         missing_spaces: The spaces that were to be excluded, but do not exist.
     """
 
@@ -112,6 +113,7 @@ class Backup:
         header = BackupHeader("", "", revision, created_at, backup_id, past)
         self.is_remembered = _remember(clerk, header)
         self.missing_spaces = sorted(self._without.difference(space.name for space in spaces))
+        self.excludes_users = USERS in self._without and USERS not in self.missing_spaces
         self._sharded = {
             space.name: ShardingSummary(space.separator, space.replicas, space.splittable)
             for space in spaces

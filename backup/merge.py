@@ -1,16 +1,16 @@
 """Merges a whole backup into a cluster that keeps serving: `kvorum backup restore --force`."""
 
-from ..client import Clerk, Request, op
+from ..client import Clerk, Request
 from ..client.admin.problems import closed_problem
 from ..client.admin.revisions import LONG_CLOCK, to_long_clock
 from ..kv.clerk.op.admin import backup_record, raise_revision, record_restore
 from ..kv.commands.transaction import Transaction
-from ..messages.access import USERS
 from . import steps
 from .create import LIST_SPACES, OnProgress
 from .file import BackupBlock, BackupError, BackupReader
 from .leases import RestoredLeases
 from .sharded import OnSlowSplit, split_space
+from .users import OnUserChanges, add_missing_users
 
 
 def merge_backup(
@@ -18,8 +18,11 @@ def merge_backup(
     backup: BackupReader,
     on_progress: OnProgress = lambda _: None,
     on_slow_split: OnSlowSplit = lambda _: None,
+    on_user_changes: OnUserChanges = lambda _: None,
 ) -> None:
-    """Overwrite the cluster's keys, users and roles with those of a backup. Nothing is deleted.
+    """Overwrite the cluster's keys with those of a backup, and add its missing users and roles.
+
+    Nothing is deleted.
 
     Raises:
         BackupError: The cluster is closed, or a space is sharded in only one of the two.
@@ -41,8 +44,7 @@ def merge_backup(
     leases.create(end_originals=True)
     steps.write_keys(clerk, backup, _overwrite, leases, on_progress)
     leases.start()
-    users = steps.users_and_roles(backup)
-    clerk.space(USERS).batch(op.put(key, value) for key, value in users.items())
+    add_missing_users(clerk, backup, on_user_changes)
     steps.finish(clerk, backup, fingerprint, revision)
 
 

@@ -6,6 +6,7 @@ never meets a client's data, and resumes after an interruption by repeating all 
 """
 
 import time
+from typing import Any
 
 from ..client import (
     BatchFailed,
@@ -21,13 +22,14 @@ from ..client import (
 from ..client.admin.revisions import to_long_clock
 from ..kv.clerk.op.admin import backup_record, begin_restore, raise_revision, restore_backup_list
 from ..kv.commands.transaction import BranchResult, Transaction
-from ..messages.access import USERS
+from ..messages.access import AUTH_ENABLED, USERS
 from ..messages.meta import QUOTA_ALARM
 from . import steps
 from .create import LIST_SPACES, OnProgress
 from .file import BackupBlock, BackupError, BackupReader
 from .leases import RestoredLeases
 from .sharded import OnSlowSplit, split_space
+from .users import OnUserChanges, add_missing_users
 
 NOT_EMPTY = (
     "the cluster is not empty: check that it is the one you mean. To get deleted keys back, use"
@@ -57,6 +59,7 @@ def restore_backup(
     backup: BackupReader,
     on_progress: OnProgress = lambda _: None,
     on_slow_split: OnSlowSplit = lambda _: None,
+    on_user_changes: OnUserChanges = lambda _: None,
 ) -> None:
     """Close the cluster, write the backup, and open the cluster.
 
@@ -70,7 +73,7 @@ def restore_backup(
     _close(clerk, backup)
     try:
         _disarm_quota_alarm(clerk)
-        _write(clerk, backup, on_progress, on_slow_split)
+        _write(clerk, backup, on_progress, on_slow_split, on_user_changes)
         steps.finish(clerk, backup, backup.fingerprint, steps.fresh_revision(clerk, backup))
     except KvorumError as error:
         cause = _first_failure(error)
@@ -104,15 +107,30 @@ def _is_unchanged(clerk: Clerk, backup: BackupReader, space: bytes) -> bool:
 
 
 def _close(clerk: Clerk, backup: BackupReader) -> None:
-    revision = to_long_clock(steps.fresh_revision(clerk, backup))
     try:
-        clerk.call(begin_restore(backup.fingerprint, revision))
+        clerk.call(_closing_request(clerk, backup))
     except NotApplied as error:
         if error.code is ErrorCode.NOT_EMPTY:
             raise BackupError(NOT_EMPTY) from None
         if error.code is ErrorCode.IMPORTING:
             raise BackupError(f"the cluster is closed for a different file: {error}") from None
         raise
+
+
+def _closing_request(clerk: Clerk, backup: BackupReader) -> Request[Any]:
+    """Build the request that closes the cluster and, if possible, enables authentication.
+
+    Until that is enabled, anyone can read the fingerprint and pose as the restore. Only cluster.key
+    is certain to remain a valid login while the users are missing.
+    """
+    begin = begin_restore(backup.fingerprint, to_long_clock(steps.fresh_revision(clerk, backup)))
+    login = clerk.target.credentials
+    has_cluster_key = login is not None and bool(login.secret) and not login.user
+    if not (has_cluster_key and steps.has_auth_enabled(backup)):
+        return begin
+    (users,) = (space for space in backup.summary.spaces if space.name == USERS)
+    create = op.create_space(USERS, history=users.history, value_bytes_max=users.value_bytes_max)
+    return op.txn(then=[begin, create, op.in_space(USERS, op.put(AUTH_ENABLED, b""))])
 
 
 def _first_failure(error: KvorumError) -> KvorumError:
@@ -128,7 +146,11 @@ def _disarm_quota_alarm(clerk: Clerk) -> None:
 
 
 def _write(
-    clerk: Clerk, backup: BackupReader, on_progress: OnProgress, on_slow_split: OnSlowSplit
+    clerk: Clerk,
+    backup: BackupReader,
+    on_progress: OnProgress,
+    on_slow_split: OnSlowSplit,
+    on_user_changes: OnUserChanges,
 ) -> None:
     clerk.call(raise_revision(steps.fresh_revision(clerk, backup)))
     clerk.call(restore_backup_list(backup.header.restored_list))
@@ -141,8 +163,7 @@ def _write(
     leases = steps.leases_of(clerk, backup, clerk.call(backup_record()).restore_revision)
     leases.start()  # they do not expire while the cluster is closed
     steps.write_keys(clerk, backup, _fill_empty_range, leases, on_progress)
-    users = steps.users_and_roles(backup)
-    clerk.space(USERS).batch(op.create(key, value) for key, value in users.items())
+    add_missing_users(clerk, backup, on_user_changes)
     leases.start()  # again, for their full TTL
 
 

@@ -94,20 +94,20 @@ def entries_of(backup: BackupReader, space: bytes) -> Iterable[Entry]:
     return (entry for block in backup.blocks_of([space]) for entry in block.items)
 
 
-def users_and_roles(backup: BackupReader) -> dict[bytes, bytes]:
-    return {each.key: each.value for each in entries_of(backup, USERS) if each.key != AUTH_ENABLED}
+def has_auth_enabled(backup: BackupReader) -> bool:
+    return any(entry.key == AUTH_ENABLED for entry in entries_of(backup, USERS))
 
 
 def finish(clerk: Clerk, backup: BackupReader, fingerprint: int, revision: int) -> None:
     """Record the end of the work, and enable authentication if the backup has it enabled.
 
-    Both happen in one transaction. Enabling authentication earlier would lock out a clerk that has
-    not logged in, and doing so later would let everyone read the keys.
+    Both happen in one transaction. Enabling authentication earlier could lock out a clerk without
+    cluster.key, and doing so later would let everyone read the keys.
     """
     writes: list[Request[Any]] = [
         raise_revision(revision),
         record_restore(fingerprint, to_long_clock(revision), is_finished=True),
     ]
-    if any(entry.key == AUTH_ENABLED for entry in entries_of(backup, USERS)):
+    if has_auth_enabled(backup):
         writes.append(op.in_space(USERS, op.create(AUTH_ENABLED, b"")))
     clerk.txn(then=writes)

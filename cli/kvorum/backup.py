@@ -22,6 +22,7 @@ from ...client.bulk import BulkClerk
 from ...client.errors import KvorumError
 from ...cluster.handle import OperationError, Selector
 from ...config import ConfigError
+from ...messages.access import USERS
 from ...messages.codec import INTEGER_MAX
 from ..commands import Group, describe_error
 from ..durations import parse_duration
@@ -83,6 +84,10 @@ NOT_REMEMBERED = (
 MAYBE_NOT_REMEMBERED = (
     "the cluster may not remember this backup, because a write was not confirmed: see `kvorum"
     f" status`. {_KEEP_APART}"
+)
+
+NO_USERS = (
+    "the backup has no users or roles, and will not enable authentication when it is restored"
 )
 
 _fast_option = click.option(
@@ -291,9 +296,8 @@ def verify(file_or_location: str, before: datetime | None) -> None:
     """
     started = time.monotonic()
     with verified_backup(file_or_location, before) as reader:
-        report_backup(
-            "verified", reader.header, reader.summary, started, files={"file": reader.name}
-        )
+        file = {"file": reader.name}
+        report_backup("verified", reader.header, reader.summary, started, extra_fields=file)
 
 
 def _report_location(location: Location, before: datetime | None) -> None:
@@ -349,10 +353,9 @@ def _warn_of_limitations(job: Backup) -> None:
     if not job.is_remembered:
         warn(MAYBE_NOT_REMEMBERED if job.is_remembered is None else NOT_REMEMBERED)
     if job.lacks_users:
-        warn(
-            "the backup has no users or roles, and will not enable authentication when it is"
-            " restored: log in as an administrator to include them"
-        )
+        warn(f"{NO_USERS}: log in as an administrator to include them")
+    if job.excludes_users:
+        warn(f"{NO_USERS}: omit --without {USERS.decode()} to include them")
 
 
 def _add_backup(

@@ -19,7 +19,7 @@ def report_backup(
     summary: BackupSummary,
     started: float,
     details: str = "",
-    files: Mapping[str, object] | None = None,
+    extra_fields: Mapping[str, object] | None = None,
     *,
     stderr: bool = False,
 ) -> None:
@@ -28,7 +28,7 @@ def report_backup(
         f"{action} {summary.keys:,} keys of cluster {header.cluster} at revision"
         f" {header.revision:,} in {elapsed:,.1f} s{describe_omissions(summary)}"
     )
-    fields = {**backup_fields(header, summary), **(files or {})}
+    fields = {**backup_fields(header, summary), **(extra_fields or {})}
     report(message + details, done=True, stderr=stderr, seconds=round(elapsed, 3), **fields)
 
 

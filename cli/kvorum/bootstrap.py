@@ -26,7 +26,6 @@ from ..commands import Command
 from ..options import named_after_command
 from ..output import ExitCode, report, wait_reporter, warn
 from ..termination import if_interrupted
-from .backup_files import report_backup
 from .backup_sources import (
     PATH_OR_URL,
     before_option,
@@ -35,6 +34,7 @@ from .backup_sources import (
     verified_backup,
 )
 from .restore import restore_all
+from .restored_users import UsersReport
 from .selection import cluster_options
 
 NOTICE_DELAY_S = 5.0
@@ -176,8 +176,9 @@ def _create_and_restore(
     ):
         record = clerk.call(backup_record())
         if record.is_restoring:
-            restore_all(clerk, reader, UNFINISHED)
-            report_backup("restored", reader.header, reader.summary, started)
+            # Until the restore has begun, a client without a login can run one of its own.
+            users = UsersReport(names_other_users=True)
+            restore_all(clerk, reader, users, UNFINISHED, started)
         elif record.has_restored(reader.fingerprint):
             report("the cluster has already been restored from this backup, so nothing was changed")
         else:

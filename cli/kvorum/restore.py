@@ -13,13 +13,15 @@ from ...backup.file import BackupReader
 from ...backup.merge import merge_backup
 from ...backup.restore import is_restored, restore_backup, restore_target
 from ...backup.selective import KeyState, Selection, SelectiveRestore
-from ...client import Target
+from ...client import ErrorCode, Target
 from ...client._sync.clerk import Clerk
 from ...client.bulk import BulkClerk
 from ...client.errors import KvorumError
 from ...cluster.handle import OperationError, Selector
 from ...config import ConfigError
 from ...kv.clerk.op.admin import backup_record
+from ...messages.access import USERS
+from ...messages.meta import BackupRecord
 from ..commands import Command
 from ..confirmation import confirm_whole_space
 from ..options import ConnectionOptions, connection_options
@@ -29,6 +31,7 @@ from ..termination import if_interrupted
 from .backup_files import report_backup
 from .backup_sources import before_option, file_or_location_argument, is_location, verified_backup
 from .connection import client_target, keep_node_running
+from .restored_users import UsersReport
 from .selection import cluster_options
 
 RESTORE_UNFINISHED = (
@@ -37,6 +40,15 @@ RESTORE_UNFINISHED = (
 )
 MERGE_UNFINISHED = (
     "only some keys may have been restored: repeat the same `kvorum backup restore` command"
+)
+
+NEEDS_CLUSTER_KEY = (
+    "An unfinished restore may have enabled authentication before adding the users. If `kvorum"
+    " status` shows one, resume it on a host that has cluster.key, without --endpoints or a login"
+)
+NO_USERS = (
+    f"the backup was taken with --without {USERS.decode()}, so this restore adds no users or roles,"
+    " and will not enable authentication: check `kvorum auth status`"
 )
 
 SKIPPED = {
@@ -123,12 +135,10 @@ def restore(  # noqa: PLR0913 - one for each option
             if force and not (prefix or yes or dry_run):
                 confirm_whole_space(clerk, selection.space, "roll back")
             _restore_selection(clerk, reader, selection, force=force, dry_run=dry_run)
-            return
-        if force:
-            _merge(clerk, reader)
+        elif force:
+            _merge(clerk, reader, started)
         else:
-            restore_all(clerk, reader, unfinished)
-        report_backup("restored", reader.header, reader.summary, started)
+            restore_all(clerk, reader, UsersReport(), unfinished, started)
 
 
 def _backup_for(
@@ -137,32 +147,49 @@ def _backup_for(
     if not is_location(source):
         return verified_backup(source, before)
     with BulkClerk(target, wait_reporter()) as clerk:
-        record = clerk.call(backup_record())
+        record = _read_record(clerk)
     return verified_backup(source, before, record)
 
 
-def restore_all(clerk: Clerk, reader: BackupReader, unfinished: str) -> None:
-    """Run `restore_backup`, and show its progress. `unfinished` is the advice after a failure."""
+def _read_record(clerk: Clerk) -> BackupRecord:
+    try:
+        return clerk.call(backup_record())
+    except KvorumError as error:
+        # This read needs only a login. A closed cluster refuses an unknown user's with IMPORTING.
+        if error.code in (ErrorCode.UNAUTHENTICATED, ErrorCode.IMPORTING):
+            raise OperationError(f"cannot log in: {error}. {NEEDS_CLUSTER_KEY}") from None
+        raise
+
+
+def restore_all(
+    clerk: Clerk, reader: BackupReader, users: UsersReport, unfinished: str, started: float
+) -> None:
+    """Run `restore_backup`, and report on it. `unfinished` is the advice after a failure."""
     with spinner("Checking the cluster"):
-        record = clerk.call(backup_record())
+        record = _read_record(clerk)
         is_done = is_restored(clerk, reader)
     if is_done:
         warn("this backup has already been restored, so nothing is written")
-        return
-    if record.is_restoring and record.restore_fingerprint == reader.fingerprint:
-        warn("resuming: the keys that are already restored are skipped")
-    _warn_if_in_future(reader)
-    with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
-        restore_backup(clerk, reader, bar.advance, _warn_of_slow_split)
+    else:
+        if record.is_restoring and record.restore_fingerprint == reader.fingerprint:
+            warn("resuming: the keys that are already restored are skipped")
+        _warn_about_backup(reader)
+        with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
+            restore_backup(clerk, reader, bar.advance, _warn_of_slow_split, users.announce)
+    report_backup("restored", reader.header, reader.summary, started, extra_fields=users.fields())
 
 
-def _merge(clerk: Clerk, reader: BackupReader) -> None:
-    _warn_if_in_future(reader)
+def _merge(clerk: Clerk, reader: BackupReader, started: float) -> None:
+    users = UsersReport(names_additions=True)
+    _warn_about_backup(reader)
     with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(MERGE_UNFINISHED):
-        merge_backup(clerk, reader, bar.advance, _warn_of_slow_split)
+        merge_backup(clerk, reader, bar.advance, _warn_of_slow_split, users.announce)
+    report_backup("restored", reader.header, reader.summary, started, extra_fields=users.fields())
 
 
-def _warn_if_in_future(reader: BackupReader) -> None:
+def _warn_about_backup(reader: BackupReader) -> None:
+    if USERS in reader.summary.without:
+        warn(NO_USERS)
     if (reader.header.created_at_us or 0) > time.time() * 1e6:
         warn(
             f"the backup is dated {reader.header.created_at}, which is in the future. If this"

@@ -9,6 +9,7 @@ from kvorum.backup.file import BackupReader
 from kvorum.backup.restore import restore_backup, restore_target
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client import Clerk, Target
+from kvorum.cluster.handle import OperationError
 from tests.cluster.harness.cluster import Cluster
 from tests.support.waiting import DEADLINE_S
 
@@ -18,6 +19,17 @@ def run(command: str, cluster: Cluster, directory: Path, *options: str) -> int:
     selected = ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
     selected = [] if command in {"inspect", "verify"} else selected
     return launcher.main(["backup", command, str(directory / "backup"), *selected, *options])
+
+
+def interrupt(command: list[str], *, before: str) -> None:
+    """Run a command that fails when it reaches the function `before`."""
+
+    def stop(*_args: object, **_options: object) -> None:
+        raise OperationError("interrupted")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(before, stop)
+        assert launcher.main(command) == 1
 
 
 def interrupt_restore(cluster: Cluster, directory: Path, when: Callable[[int], bool]) -> None:

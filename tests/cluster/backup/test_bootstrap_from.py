@@ -11,22 +11,10 @@ from kvorum import Clerk, PermissionDenied, Unavailable, op
 from kvorum.cli.kvorum.main import main
 from kvorum.client import Target
 from kvorum.cluster.files.data_directory import has_supervisor
-from kvorum.cluster.handle import OperationError
 from kvorum.net.keys import FILE, KeySource, read_key
 from tests import ROOT
-from tests.cluster.backup.command import run
+from tests.cluster.backup.command import interrupt, run
 from tests.support.waiting import DEADLINE_S, until
-
-
-def interrupt(command: list[str], *, before: str) -> None:
-    """Run a command that fails when it reaches the function `before`."""
-
-    def stop(*_args: object, **_options: object) -> None:
-        raise OperationError("interrupted")
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(before, stop)
-        assert main(command) == 1
 
 
 def assert_closed(clerk: Clerk) -> None:

@@ -39,9 +39,12 @@ def test_each_restore_of_a_backup_reports_a_higher_term(tmp_path):
     run(restore)
 
 
-def test_a_login_is_unavailable_during_a_restore():
+@pytest.mark.parametrize("is_auth_enabled", [False, True])
+def test_a_login_is_unavailable_during_a_restore(is_auth_enabled):
     async def log_in(gateway: Gateway) -> None:
         await gateway.clerk.call(begin_restore(1, 1))
+        if is_auth_enabled:
+            await gateway.clerk.admin.enable_auth()
         with pytest.raises(CallFailed, match="has not finished"):
             await gateway.call(pb.AuthenticateRequest(name="ann", password="secret"))
 
