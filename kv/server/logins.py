@@ -109,7 +109,7 @@ class Logins:
         # A closed cluster may not have the user yet. The client must not conclude that its login
         # is wrong, or derive its secret from a fake salt.
         is_closed = self._system.machine.catalog.backups.is_restoring and name != OPERATOR
-        if is_closed and not self._is_admin(name):
+        if is_closed and not self._system.machine.auth.is_admin(name):
             self._refuse_for_good(client, request, ErrorCode.IMPORTING)
             return
         if not request.secret:
@@ -167,10 +167,6 @@ class Logins:
         first, _, second = offered.partition(",")
         is_second = matches_any(_from_hex(second), self._operator)
         return _from_hex(second if is_second else first)
-
-    def _is_admin(self, name: bytes) -> bool:
-        auth = self._system.machine.auth
-        return auth.user(name) is not None and auth.guard(name) is None
 
     def _salt(self, name: bytes) -> str:
         """Return a user's salt. Unknown users get a stable fake one, to hide which users exist."""

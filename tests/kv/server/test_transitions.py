@@ -93,7 +93,8 @@ def log_of(*writes: op.Request[Any]) -> list[Entry]:
 HISTORY = log_of(op.put("k", "secret"), op.create_space(USERS), ADD_ANN, ENABLE, op.put("l", ""))
 JOINED = Entry(TERM, MEMBERSHIP, encode_membership(Membership((1, 2, 3), (), (JOINING_SERVER,))))
 RESTORE = log_of(
-    op.txn(then=[begin_restore(FINGERPRINT, 9), op.create_space(USERS), ENABLE]),
+    op.txn(then=[op.create_space(USERS), ENABLE, begin_restore(0, 1)]),  # as a bootstrap does
+    begin_restore(FINGERPRINT, 9),
     op.put("k", "secret"),
     ADD_ANN,
     record_restore(FINGERPRINT, 9, is_finished=True),
