@@ -195,7 +195,7 @@ class Region:
         has_jobs_left = False
         if self._scheduler.size:  # its jobs are the reads, the lease renewals and the watches
             # Reads must not return older data after a restart than before it.
-            is_replaying = replica.is_replaying
+            is_replaying = replica.is_catching_up and replica.is_replaying
             # Nor may they return keys that ran out while the node was stopped. On a full disk,
             # expiring those might never finish.
             is_expiring = replica.has_expiry_backlog and self._disk.has_space

@@ -250,7 +250,7 @@ class Server:
         """Handle a request. If it has to go through the log, only check it and return it."""
         region.batch_delay.on_request(client)
         self._pending[region.id] = None
-        if not (self._logins.can_judge(client) or isinstance(request, _PublicRequest)):
+        if self.system.replica.is_catching_up and not self._may_serve_early(client, request):
             _turn_away(region.replica, client, request)
             return None
         write = None
@@ -279,6 +279,9 @@ class Server:
         if may_split and is_admitted and request.operations:
             self._peers.meters[region.id].sample(request.operations)
         return write
+
+    def _may_serve_early(self, client: bytes, request: _RegionRequest) -> bool:
+        return isinstance(request, _PublicRequest) or self._logins.can_judge(client)
 
     def on_raft(self, message: ToServer) -> None:
         """Handle a message from the Raft actor."""
