@@ -25,6 +25,7 @@ from ....client import (
     Request,
     op,
 )
+from ....client.admin.nodes import ask_all
 from ....client.link import perform
 from ....config import split_endpoint
 from ....kv.clerk.login import Forwarding
@@ -32,8 +33,9 @@ from ....kv.clerk.op.admin import backup_record
 from ....kv.commands.audit import RecordDenial
 from ....kv.commands.command import Name, Value
 from ....messages.access import AUTH_ENABLED, USERS
-from ....messages.client import STALE
+from ....messages.client import STALE, Counters, CountersRequest
 from ....messages.client_codec import TEXT_BYTES_MAX
+from ....messages.health import health_of
 from ..calls import Context
 from .clerks import ClerkKey, ClerkPool
 from .errors import AUTH_FAILED, failed
@@ -241,19 +243,18 @@ class Callers:
     async def require_user(self) -> None:
         """Raise an error if the nodes require a login, and none accepts the caller's.
 
-        This passes if no node can serve reads, so that an operator can still get their status.
+        This passes if no node responds, so that an operator can still get their status.
 
         Raises:
             PermissionDenied: The login is missing or wrong.
-            Unavailable: No node accepts the login, and there is no leader to refuse it.
+            Unavailable: No node accepts the login, and none is up to date enough to refuse it.
         """
-        read = backup_record()._replace(timeout=CHECK_TIMEOUT_S)  # it needs no permission
         try:
-            await self._check(read)
+            await self._check(backup_record()._replace(timeout=CHECK_TIMEOUT_S))  # any user may
         except PermissionDenied:
             raise
         except KvorumError:
-            if self.login and await self._demands_login(read):
+            if await self._any_node_requires_login():
                 raise
 
     async def require_admin(self) -> None:
@@ -306,12 +307,12 @@ class Callers:
             except KvorumError:
                 raise denied from None
 
-    async def _demands_login(self, read: Request[Any]) -> bool:
-        try:
-            await self._anonymous.call(read._replace(consistency=STALE))
-        except KvorumError as error:
-            return isinstance(error, PermissionDenied)
-        return False
+    async def _any_node_requires_login(self) -> bool:
+        """Ask the nodes directly, because they report this even while they serve no reads."""
+        endpoints = self._operator.target.endpoints
+        responses = await perform(self.clerk, ask_all(endpoints, CountersRequest, CHECK_TIMEOUT_S))
+        reports = [dict(each.counters) for each in responses.values() if isinstance(each, Counters)]
+        return any(health_of(report).is_auth_enabled for report in reports)
 
     def _follow_rotation(self) -> None:
         self._secrets_checked_at = time()
