@@ -33,6 +33,8 @@ class AdminWriter:
         txn = self._txn
         if name == USERS:
             txn.check_users_open()
+            # It cannot be dropped, so a low limit would keep all users out for ever.
+            value_bytes_max = DEFAULT_SPACE.value_bytes_max
         else:
             txn.check_open()
         if name in txn.catalog.spaces or name in txn.regions.spaces:

@@ -18,7 +18,7 @@ EVERYTHING = Bound(b""), Bound(b"")
 @pytest.fixture
 def cluster():
     cluster = DirectCluster()
-    cluster.call(op.create_space(USERS))
+    cluster.call(op.create_space(USERS, value_bytes_max=1))
     cluster.call(op.in_space(USERS, op.put("k", "1")))
     return cluster
 
@@ -63,6 +63,12 @@ def test_named_keys_can_be_put_and_deleted_alone_and_in_transactions(cluster):
 
     page = cluster.call(op.in_space(USERS, op.page()))
     assert [item.key for item in page.items] == [b"b", b"c", b"d"]
+
+
+def test_the_space_ignores_a_size_limit_because_it_cannot_be_created_again(cluster):
+    cluster.call(op.in_space(USERS, op.put("k", "longer than the limit")))
+
+    assert cluster.call(op.in_space(USERS, op.get("k"))) == b"longer than the limit"
 
 
 def test_the_client_hides_the_space_but_a_backup_can_list_it(cluster):
