@@ -61,6 +61,7 @@ class AsyncJobAttempt:
         self._is_aborted = False
         self._was_done_called = False
         self._was_reported_lost = False
+        self._was_block_interrupted = False
         self._unconfirmed_completions = 0
         # The change that `fail` or `requeue` has sent, until the cluster confirms it.
         self._unconfirmed_change: JobChange | None = None
@@ -119,7 +120,8 @@ class AsyncJobAttempt:
         # A forked child must not end an attempt that belongs to its parent.
         if not self._process.is_current:
             return
-        if self._must_end_as_lost and not is_interrupt:
+        self._was_block_interrupted |= is_interrupt
+        if self._must_end_as_lost:
             await self._leave_as_lost(is_raising=error is not None)
             return
         if self._is_finished:
@@ -149,8 +151,7 @@ class AsyncJobAttempt:
 
         The result is None if the handler has already ended the attempt itself.
         """
-        is_interrupt = failure is not None and failure.is_interrupt
-        if self._must_end_as_lost and not is_interrupt:
+        if self._must_end_as_lost:
             self._is_finished = True
             return self._count_as_lost()
         if self._is_finished:
@@ -204,6 +205,8 @@ class AsyncJobAttempt:
         The claim may still exist, because a new leader renews all leases. Completing the job would
         then drop that work.
         """
+        if self._was_block_interrupted:  # which returns the job without counting the attempt
+            return False
         # A worker ends an overdue attempt itself. For a job from `take`, the time limit lets the
         # claim expire, which is a loss.
         is_ended_by_worker = self._is_overdue and not self._owns_lease

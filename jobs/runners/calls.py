@@ -1,6 +1,5 @@
 """What a runner is asked to do, and what it reports."""
 
-import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
@@ -77,16 +76,12 @@ class Failure(NamedTuple):
     details: str  # with the traceback
     exception: BaseException | None = None
     is_clean_exit: bool = False  # the function has exited with code 0
-    is_interrupt: bool = False  # it has ended with a cancellation or Ctrl-C
 
     @classmethod
     def of(cls, error: BaseException | str) -> Self:
         exception = None if isinstance(error, str) else error
         is_clean_exit = isinstance(error, SystemExit) and error.code in (None, 0)
-        is_interrupt = isinstance(error, asyncio.CancelledError | KeyboardInterrupt)
-        return cls(
-            describe_error(error), describe_failure(error), exception, is_clean_exit, is_interrupt
-        )
+        return cls(describe_error(error), describe_failure(error), exception, is_clean_exit)
 
     @classmethod
     def overdue(cls, time_limit: float, stack: Sequence[Frame] = ()) -> Self:
@@ -114,7 +109,7 @@ class Failure(NamedTuple):
         logger.error(template, attempt, newline + stack)
 
 
-CANCELLED = Failure.of("its task was cancelled")._replace(is_interrupt=True)
+CANCELLED = Failure.of("its task was cancelled")
 
 SAW_LOSS = Failure.of("`is_lost` was true, so its work may be unfinished")
 """The reason that is logged for a lost attempt whose function has raised no exception."""

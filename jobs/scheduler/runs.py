@@ -46,7 +46,7 @@ class AsyncRun(LeaseHolder[AsyncLease]):
     """One attempt at one firing of a scheduled job, which the job's function receives.
 
     Once `is_lost` has been True, or `check` has raised, the attempt ends as lost, whether the
-    function then returns or raises. Only the time limit or a cancellation still makes it fail.
+    function then returns, raises or is cancelled. Only the time limit still makes it fail.
 
     Attributes:
         name: The job's name.
@@ -288,13 +288,12 @@ class AsyncJobRunner:
         self, job: Definition, run: AsyncRun, claim: str, failure: Failure | None, deadline: float
     ) -> None:
         """End an attempt whose function has returned or failed."""
-        is_interrupt = failure is not None and failure.is_interrupt
         # A function that blocks this process can return before its time limit is noticed.
         if monotonic() >= deadline:
             await self._report(run, claim, failure or Failure.overdue(job.time_limit_s))
         # The claim may still exist after `is_lost`, because a new leader renews all leases.
         # Recording an outcome would then drop the work that the function has left unfinished.
-        elif state_of(run.lease).was_reported_lost and not is_interrupt:
+        elif state_of(run.lease).was_reported_lost:
             is_repeated = job.may_retry(run.attempt)
             event = "was lost" if is_repeated else "was lost, and the firing is not repeated"
             _log_failure(run, failure or SAW_LOSS, event)

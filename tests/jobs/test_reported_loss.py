@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from threading import Event
 from typing import Any, NamedTuple
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -160,12 +161,12 @@ def wait_until_settled(queue) -> None:
 
 @each_way
 def test_a_job_whose_handler_has_seen_the_loss_runs_again(cluster, clerk, outage, caplog, way):
-    names = ["return", "check", "block", "unaware"]
+    names = ["return", "check", "block", "cancel", "unaware"]
     with working(cluster, way, outage, names):
         outage.happen_during(*names)
         wait_until_settled(Queue(clerk, "jobs"))
 
-    assert [outage.attempts(name) for name in names] == [[1, 1], [1, 1], [1, 1], [1]]
+    assert [outage.attempts(name) for name in names] == [[1, 1]] * 4 + [[1]]
     assert not Queue(clerk, "jobs").counts().dead and not records_about(caplog, "unaware")
     for name in "return", "check", "block":
         (record,) = records_about(caplog, name)
@@ -175,14 +176,14 @@ def test_a_job_whose_handler_has_seen_the_loss_runs_again(cluster, clerk, outage
 
 
 @each_way
-def test_a_handler_can_still_end_or_cancel_its_lost_attempt(cluster, clerk, outage, caplog, way):
-    names = ["done", "fail", "requeue", "cancel"]
+def test_a_handler_can_still_end_its_lost_attempt(cluster, clerk, outage, caplog, way):
+    names = ["done", "fail", "requeue"]
     with working(cluster, way, outage, names):
         outage.happen_during(*names)
         wait_until_settled(Queue(clerk, "jobs"))
 
-    assert [outage.attempts(name) for name in names] == [[1], [1], [1, 1], [1]]
-    assert sorted(each.id for each in Queue(clerk, "jobs").dead_letters()) == ["cancel", "fail"]
+    assert [outage.attempts(name) for name in names] == [[1], [1], [1, 1]]
+    assert [each.id for each in Queue(clerk, "jobs").dead_letters()] == ["fail"]
     assert "was lost" not in caplog.text
 
 
@@ -227,8 +228,7 @@ def test_a_failure_that_the_cluster_has_not_confirmed_becomes_a_loss(clerk, outa
         if len(attempts) == 1:
             outage.leases[-1].valid_until = 0
             assert job.is_lost
-            with pytest.MonkeyPatch.context() as patch:
-                patch.setattr(job._attempt._claimer, "finish", refuse)
+            with patch.object(job._attempt._claimer, "finish", refuse):
                 job.fail("the claim has ended")
 
     def refuse(_endings):
@@ -240,6 +240,26 @@ def test_a_failure_that_the_cluster_has_not_confirmed_becomes_a_loss(clerk, outa
     with queue.work(handle, background=True):
         wait_until_settled(queue)
     assert attempts == [1, 1] and not queue.counts().dead
+
+
+def test_a_cancelled_block_in_a_handler_is_no_loss_even_if_its_requeue_is_unconfirmed(
+    clerk, outage
+):
+    def handle(job):
+        losses.append(job._claim.ticket.was_lost)
+        if len(losses) == 1:
+            outage.leases[-1].valid_until = 0
+            refuse = Mock(side_effect=Unavailable("no leader"))
+            with patch.object(job._attempt._claimer, "finish", refuse), job:
+                assert job.is_lost
+                raise asyncio.CancelledError
+
+    losses: list[bool] = []
+    queue = Queue(clerk, "jobs", ttl=TTL_S, max_attempts=1)
+    queue.put("")
+    with queue.work(handle, background=True):
+        wait_until_settled(queue)
+    assert losses == [False, False]
 
 
 # Blocks
@@ -309,7 +329,7 @@ def test_a_run_that_has_seen_the_loss_is_repeated(cluster, clerk, outage, caplog
         "return": ["lost", "succeeded"],
         "check": ["lost", "succeeded"],
         "unaware": ["succeeded"],
-        "cancel": ["failed"],
+        "cancel": ["lost", "succeeded"],
     }
     with scheduling(cluster, way, outage, expected):
         outage.happen_during(*expected)

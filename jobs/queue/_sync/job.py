@@ -33,7 +33,8 @@ class Job(ProcessLocal, Generic[V]):
 
     Use it in a `with` block. The job is completed if the block ends normally. The attempt
     has failed if the block raises an exception, or its own call of `done` has failed. After a
-    cancellation or Ctrl-C, the job is requeued. The handler of `work` needs no such block.
+    cancellation or Ctrl-C, the job is requeued, even after a loss. The handler of `work` needs no
+    such block.
 
     If `is_lost` has reported a loss, the attempt ends as lost instead of completing or failing. The
     block then raises `LeaseExpired`, unless it is already raising an exception.
@@ -62,9 +63,9 @@ class Job(ProcessLocal, Generic[V]):
     def is_lost(self) -> bool:
         """Whether this attempt has ended, or another worker may have claimed the job.
 
-        Once this has reported a loss, the attempt ends as lost, whether the handler then returns or
-        raises. A `done`, `fail` or `requeue` that succeeds still counts, and so does a worker's
-        time limit, a stop or a cancellation.
+        Once this has reported a loss, the attempt ends as lost, whether the handler then returns,
+        raises or is cancelled. A `done`, `fail` or `requeue` that succeeds still counts, and so
+        does a worker's time limit or its stop.
         """
         return self._attempt.state() != "claimed"
 
