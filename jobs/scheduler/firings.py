@@ -122,12 +122,19 @@ class OpenAttempt(Struct, frozen=True):
 
 
 class JobState(Struct):
-    """What all processes know about a job. Times are Unix milliseconds."""
+    """What all processes know about a job. Times are Unix milliseconds.
 
-    schedule: str = ""  # that of the process that last started or claimed a firing
+    The stored schedule is that of the running process that started last. A process stores its own
+    when it starts, and when it claims a firing, because the others may have stopped. If one that
+    started later is still running, it then stores its own again, in `adopt_again`.
+
+    In the methods, `since_ms` is when the calling process registered the job.
+    """
+
+    schedule: str = ""
     next_ms: int = 0  # according to `schedule`
     fired_ms: int = 0  # no firing up to this time is claimed again, under any schedule
-    planned_ms: int = 0  # when `next_ms` was chosen
+    planned_ms: int = 0  # the `since_ms` of the process that has stored `schedule`
     reached_ms: int = 0  # what `fired_ms` was before the clock last went back
     triggered_ms: int = 0
     claims: dict[str, OpenAttempt] = field(default_factory=dict)  # by the name of their leased key
@@ -139,23 +146,32 @@ class JobState(Struct):
         if not self.schedule:  # if the job was removed, its earlier firings may have run
             self.fired_ms = now_ms
             self._plan(schedule, now_ms)
-        elif self.schedule != str(schedule) and self.next_ms > now_ms:
+        elif self.schedule != str(schedule):
+            previous_ms = self.next_ms
             self._plan(schedule, now_ms)
-        self.schedule = str(schedule)
+            if previous_ms <= now_ms:
+                self.next_ms = previous_ms
+
+    def adopt_again(self, schedule: Schedule, since_ms: int, now_ms: int) -> None:
+        """Store a running process's schedule, if the job was removed or has an older process's."""
+        if not self.schedule:
+            self.fired_ms = now_ms
+            self._plan(schedule, since_ms)
+        elif self.schedule != str(schedule) and self.planned_ms < since_ms:
+            self._plan(schedule, since_ms)
 
     def is_ahead(self, now_ms: int) -> bool:
         """Return whether the next firing was chosen at a time that has not come yet."""
         return max(self.planned_ms, self.fired_ms) > now_ms + CLOCK_ERROR_MS
 
-    def follow_clock(self, schedule: Schedule, now_ms: int) -> None:
+    def follow_clock(self, schedule: Schedule, since_ms: int, now_ms: int) -> None:
         """Continue from now if the clock has gone back, and skip ahead if it then returns."""
         if self.is_ahead(now_ms):
             self.reached_ms = self.fired_ms
             self.fired_ms = min(self.fired_ms, now_ms)
-            self._plan(schedule, now_ms)
+            self._plan(schedule, since_ms)
         elif self.fired_ms < self.reached_ms <= now_ms:
-            self.fired_ms = self.reached_ms
-            self._plan(schedule, self.fired_ms)
+            self._advance(schedule, since_ms, self.reached_ms)
 
     def expire(self, live: Container[str], now_ms: int) -> list[Attempt]:
         """End the attempts whose claims are not in `live`, and return them."""
@@ -195,10 +211,17 @@ class JobState(Struct):
         running = [claim.attempt for claim in self.claims.values()]
         return ScheduledJob(name, self.schedule, next_at, self.last, running)
 
-    def _plan(self, schedule: Schedule, now_ms: int) -> None:
+    def _plan(self, schedule: Schedule, since_ms: int) -> None:
         self.schedule = str(schedule)
-        self.planned_ms = now_ms
-        self.next_ms = schedule.after(max(now_ms, self.fired_ms))
+        self.planned_ms = since_ms
+        self.next_ms = schedule.after(max(since_ms, self.fired_ms))
+
+    def _advance(self, schedule: Schedule, since_ms: int, fired_ms: int) -> None:
+        """Continue after a firing. Later ones stay due, even if the process started after them."""
+        self.schedule = str(schedule)
+        self.planned_ms = since_ms
+        self.fired_ms = fired_ms
+        self.next_ms = schedule.after(fired_ms)
 
     def _next_firing(self, job: Definition, since_ms: int) -> int:
         if self.schedule == str(job.schedule):
@@ -212,11 +235,11 @@ class JobState(Struct):
         if self.triggered_ms and (due_ms > now_ms or due_ms > self.triggered_ms):
             triggered_ms, self.triggered_ms = self.triggered_ms, 0
             return Firing(to_datetime(triggered_ms), is_manual=True)
-        coalesced, self.fired_ms = job.schedule.catch_up(
+        coalesced, fired_ms = job.schedule.catch_up(
             due_ms, now_ms if job.options.coalesce else due_ms
         )
-        self._plan(job.schedule, self.fired_ms)
-        return Firing(to_datetime(self.fired_ms), coalesced=coalesced)
+        self._advance(job.schedule, since_ms, fired_ms)
+        return Firing(to_datetime(fired_ms), coalesced=coalesced)
 
 
 class Draft:

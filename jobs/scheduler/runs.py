@@ -179,17 +179,19 @@ class AsyncJobRunner:
 
     async def _visit(self, job: Definition) -> float:
         """Start the job's next attempt if it is due. Return the seconds until the next visit."""
-        draft = await drive(self._store.load(job.name), self._clerk.call)
-        if draft.stored is None or job.name not in self._since_ms:
+        if job.name not in self._since_ms:
             await self.register(job)
             return 0
-        draft.state.follow_clock(job.schedule, draft.now_ms)
-        self._since_ms[job.name] = min(self._since_ms[job.name], draft.now_ms)
-        due_ms = draft.state.due_ms(job, self._since_ms[job.name])
+        draft = await drive(self._store.load(job.name), self._clerk.call)
+        since_ms = min(self._since_ms[job.name], draft.now_ms)  # the clock may have gone back
+        self._since_ms[job.name] = since_ms
+        draft.state.follow_clock(job.schedule, since_ms, draft.now_ms)
+        draft.state.adopt_again(job.schedule, since_ms, draft.now_ms)
+        due_ms = draft.state.due_ms(job, since_ms)
         if due_ms <= draft.now_ms and not self.is_stopping:
             await self._claim(job, draft)
             return 0
-        # Saving records any attempts that were lost, and any change made by `follow_clock`.
+        # Saving records any attempts that were lost, and any change of the schedule or the clock.
         await drive(self._store.save(draft), self._clerk.call)
         return seconds_until(due_ms, draft.now_ms)
 

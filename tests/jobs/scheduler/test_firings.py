@@ -3,6 +3,7 @@
 from datetime import datetime
 
 import pytest
+from msgspec import json
 
 from kvorum.jobs.scheduler.firings import Attempt, Definition, JobState, Options
 from kvorum.jobs.scheduler.schedules import NEVER_MS, Cron, Interval, to_datetime
@@ -21,6 +22,7 @@ class Process:
 
     def run(self, now_ms, *, finish=True) -> list[Attempt]:
         attempts = []
+        self.state.adopt_again(self._job.schedule, self._since_ms, now_ms)
         while self.state.due_ms(self._job, self._since_ms) <= now_ms:
             attempts.append(self.state.start(self._job, self._since_ms, now_ms, str(now_ms), ""))
             if finish:
@@ -88,6 +90,39 @@ def test_two_schedules_both_fire_and_either_can_outlive_the_other():
     assert seconds(old.run(10_000) + old.run(12_000) + old.run(15_000)) == [10, 12, 14]
 
 
+@pytest.mark.parametrize(("restart_s", "expected"), [(50, []), (61, [60])])
+def test_a_firing_of_the_old_version_does_not_affect_a_later_restart(restart_s, expected):
+    state = JobState()
+    old, new = Process(state, Interval(2), 0), Process(state, Interval(60), 1_000)
+    assert seconds(old.run(2_000) + new.run(2_000)) == [2]
+
+    restarted = Process(state, Interval(60), restart_s * 1000)
+
+    assert seconds(restarted.run(restart_s * 1000)) == expected
+
+
+def test_all_processes_settle_on_the_schedule_of_the_one_that_started_last():
+    state = JobState()
+    periods = 2, 3, 2, 5
+    processes = [Process(state, Interval(each), start) for start, each in enumerate(periods)]
+    for now_ms in range(1_000, 11_000, 1_000):
+        for process in processes * 2:
+            process.run(now_ms)
+        settled = json.encode(state)
+        for process in processes:
+            process.run(now_ms)
+            assert json.encode(state) == settled and state.schedule == "every 5 s"
+
+
+def test_an_old_process_continues_and_stores_its_schedule_after_a_canary_has_stopped():
+    state = JobState()
+    old = Process(state, Interval(2), 0)
+    Process(state, Interval(60), 1_000)
+
+    assert seconds(old.run(2_000) + old.run(4_000)) == [2, 4]
+    assert (state.schedule, state.next_ms) == ("every 2 s", 6_000)
+
+
 def test_neither_a_new_schedule_nor_a_slow_clock_fires_in_the_past():
     state = JobState()
     assert Process(state, Cron("0 3 * * *", "UTC"), at("2027-01-01T00:00")).run(
@@ -107,7 +142,8 @@ def test_a_job_continues_once_a_wrong_clock_is_corrected(wrong, expected):
     process = Process(JobState(), schedule, 1_000 * hour_ms, coalesce=wrong > 0)
 
     def fired_at(hour):
-        process.state.follow_clock(schedule, now_ms := (1_000 + hour) * hour_ms)
+        now_ms = (1_000 + hour) * hour_ms
+        process.state.follow_clock(schedule, min(1_000 * hour_ms, now_ms), now_ms)
         return [each / 3_600 - 1_000 for each in seconds(process.run(now_ms))]
 
     assert fired_at(1) == [1]

@@ -158,6 +158,25 @@ def test_stop_gives_up_on_an_outcome_that_the_cluster_keeps_refusing(clerk, monk
     assert was_refused.wait(WAIT_S) and scheduler.stop(timeout=WAIT_S)
 
 
+def test_the_later_process_stores_its_schedule_again_after_a_firing_or_a_removal(clerk):
+    def stored_schedules():
+        return [job.schedule for job in new.jobs()]
+
+    old, new = Scheduler(clerk, "deployed"), Scheduler(clerk, "deployed")
+    firings = threading.Semaphore(0)
+    old.every(0.2, name="job")(lambda: firings.release())
+    new.cron("@yearly", name="job")(print)
+    with old:
+        assert firings.acquire(timeout=WAIT_S)
+        new.start()
+        new.remove("job")
+        until(lambda: new.history("job"))
+    try:
+        until(lambda: stored_schedules() == ["0 0 1 1 * UTC"])
+    finally:
+        new.stop()
+
+
 def test_bad_definitions_are_refused(clerk):
     scheduler = Scheduler(clerk)
     scheduler.every(1, name="taken")(dict)
