@@ -4,7 +4,7 @@ import asyncio
 import inspect
 import logging
 import math
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Generic, Literal, Self, TypedDict, Unpack, overload
 
@@ -300,15 +300,23 @@ class AsyncQueue(Generic[V]):
         )
 
     async def cancel(self, job_id: str) -> bool:
-        """Delete a waiting job. Return False if it is running, dead or does not exist."""
-        return await self._change(job_id, self._tickets.waiting, lambda _: None)
+        """Delete a waiting job. Return False if it is running, dead or does not exist.
+
+        As in `counts`, a job is waiting again once the claim of its dead worker has expired.
+        """
+        return await self._change(job_id, self._try_cancel)
 
     async def purge(self) -> int:
         """Delete the waiting jobs and the dead letters, and return how many there were.
 
-        Running jobs are not affected. This is not atomic, and spares jobs that are added meanwhile.
+        That includes the jobs whose claims have expired, but not those of a live worker. This is
+        not atomic, and spares jobs that are added meanwhile.
         """
-        return await self._delete_all(self._tickets.waiting, self._tickets.dead)
+        revision, _ = await read_clock(self._clerk, self._tickets.timer)
+        count = await self._delete(await self._orphans())
+        count += await self._delete_all(self._tickets.waiting, revision)
+        count += await self._delete_all(self._tickets.dead, revision)
+        return count
 
     async def dead_letters(self) -> AsyncIterator[DeadLetter[V]]:
         """Iterate over the jobs that have used up their attempts, in the order of `put`."""
@@ -325,20 +333,19 @@ class AsyncQueue(Generic[V]):
 
     async def retry(self, job_id: str) -> bool:
         """Return a dead letter to the queue with new attempts. Return False if there is none."""
-        return await self._change(
-            job_id, self._tickets.dead, lambda old: old._replace(failures=0, was_lost=False)
-        )
+        return await self._change(job_id, self._try_retry)
 
     async def discard(self, job_id: str) -> bool:
         """Delete a dead letter. Return False if there is none with this ID."""
-        return await self._change(job_id, self._tickets.dead, lambda _: None)
+        return await self._change(job_id, self._try_discard)
 
     async def discard_all(self) -> int:
         """Delete the dead letters, and return how many there were.
 
         Other jobs are not affected. This is not atomic, and spares jobs that die meanwhile.
         """
-        return await self._delete_all(self._tickets.dead)
+        revision, _ = await read_clock(self._clerk, self._tickets.timer)
+        return await self._delete_all(self._tickets.dead, revision)
 
     # sync-only: def __len__(self) -> int:
     # sync-only:     return self.length()
@@ -425,25 +432,40 @@ class AsyncQueue(Generic[V]):
         claimer.on_jobs_received()  # last, so that an interrupted `take` returns the job
         return job
 
-    async def _change(
-        self, job_id: str, prefix: bytes, update: Callable[[Ticket], Ticket | None]
-    ) -> bool:
-        """Change or remove the job with an ID, if it is under `prefix`."""
+    async def _change(self, job_id: str, try_change: Callable[[bytes], Awaitable[bool]]) -> bool:
+        """Find the job with an ID, and call `try_change` with the name of its ticket."""
         encoded_id = encode_id(job_id)
         id_prefix = self._tickets.id_prefix(encoded_id)
         tried_name = b""
         while found := await self._raw_clerk.call(op.sort(id_prefix, limit=1, keys_only=True)):
             name = found[0].key.removeprefix(id_prefix) + encoded_id
-            # A change fails if the job has just got a new ticket, or is not under `prefix`. Only a
+            # A change fails if the job has just got a new ticket, or is in another state. Only a
             # new ticket is a reason to try again.
             if name == tried_name:
                 break
             tried_name = name
-            new_ticket = update(Ticket.parse(name))
-            change = JobChange(prefix + name, new_ticket)
-            if all(await self._claimer().apply([change])):
+            if await try_change(name):
                 return True
         return False
+
+    async def _try_cancel(self, name: bytes) -> bool:
+        if await self._delete([self._tickets.waiting + name]):
+            return True
+        ticket = Ticket.parse(name)
+        orphans = [key for key in await self._orphans() if self._tickets.ticket_of(key) == ticket]
+        return await self._delete(orphans) > 0
+
+    async def _try_retry(self, name: bytes) -> bool:
+        ticket = Ticket.parse(name)._replace(failures=0, was_lost=False)
+        return all(await self._claimer().apply([JobChange(self._tickets.dead + name, ticket)]))
+
+    async def _try_discard(self, name: bytes) -> bool:
+        return await self._delete([self._tickets.dead + name]) > 0
+
+    async def _orphans(self) -> list[bytes]:
+        """Return the keys of the jobs whose workers are gone, and which nobody has recovered."""
+        _, (taken, workers) = await read_together(self._raw_clerk, *self._tickets.read_taken())
+        return self._tickets.orphans(taken, workers)
 
     async def _pages(self, prefix: bytes, *, keys_only: bool = False) -> AsyncIterator[list[Item]]:
         rest: tuple[bytes, bytes] | None = key_range(prefix)
@@ -453,13 +475,19 @@ class AsyncQueue(Generic[V]):
             if items:
                 yield items
 
-    async def _delete_all(self, *prefixes: bytes) -> int:
+    async def _delete_all(self, prefix: bytes, revision: int) -> int:
+        """Delete the jobs that have been under a prefix since a revision."""
         count = 0
-        revision, _ = await read_clock(self._clerk, self._tickets.timer)
-        for prefix in prefixes:
-            async for items in self._pages(prefix, keys_only=True):
-                old = [item.key for item in items if item.mod_revision <= revision]
-                removals = [JobChange(key, new=None) for key in old]
-                were_removed = await self._claimer().apply(removals)
-                count += sum(were_removed)
+        async for items in self._pages(prefix, keys_only=True):
+            old = [item.key for item in items if item.mod_revision <= revision]
+            count += await self._delete(old)
+        return count
+
+    async def _delete(self, keys: Sequence[bytes]) -> int:
+        """Delete the jobs that are still under these keys, and return how many there were."""
+        count = 0
+        size = self._tickets.batch_max
+        for start in range(0, len(keys), size):
+            removals = [JobChange(key, new=None) for key in keys[start : start + size]]
+            count += sum(await self._claimer().apply(removals))
         return count

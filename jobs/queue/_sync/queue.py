@@ -278,15 +278,23 @@ class Queue(Generic[V]):
         )
 
     def cancel(self, job_id: str) -> bool:
-        """Delete a waiting job. Return False if it is running, dead or does not exist."""
-        return self._change(job_id, self._tickets.waiting, lambda _: None)
+        """Delete a waiting job. Return False if it is running, dead or does not exist.
+
+        As in `counts`, a job is waiting again once the claim of its dead worker has expired.
+        """
+        return self._change(job_id, self._try_cancel)
 
     def purge(self) -> int:
         """Delete the waiting jobs and the dead letters, and return how many there were.
 
-        Running jobs are not affected. This is not atomic, and spares jobs that are added meanwhile.
+        That includes the jobs whose claims have expired, but not those of a live worker. This is
+        not atomic, and spares jobs that are added meanwhile.
         """
-        return self._delete_all(self._tickets.waiting, self._tickets.dead)
+        revision, _ = read_clock(self._clerk, self._tickets.timer)
+        count = self._delete(self._orphans())
+        count += self._delete_all(self._tickets.waiting, revision)
+        count += self._delete_all(self._tickets.dead, revision)
+        return count
 
     def dead_letters(self) -> Iterator[DeadLetter[V]]:
         """Iterate over the jobs that have used up their attempts, in the order of `put`."""
@@ -303,20 +311,19 @@ class Queue(Generic[V]):
 
     def retry(self, job_id: str) -> bool:
         """Return a dead letter to the queue with new attempts. Return False if there is none."""
-        return self._change(
-            job_id, self._tickets.dead, lambda old: old._replace(failures=0, was_lost=False)
-        )
+        return self._change(job_id, self._try_retry)
 
     def discard(self, job_id: str) -> bool:
         """Delete a dead letter. Return False if there is none with this ID."""
-        return self._change(job_id, self._tickets.dead, lambda _: None)
+        return self._change(job_id, self._try_discard)
 
     def discard_all(self) -> int:
         """Delete the dead letters, and return how many there were.
 
         Other jobs are not affected. This is not atomic, and spares jobs that die meanwhile.
         """
-        return self._delete_all(self._tickets.dead)
+        revision, _ = read_clock(self._clerk, self._tickets.timer)
+        return self._delete_all(self._tickets.dead, revision)
 
     def __len__(self) -> int:
         return self.length()
@@ -401,25 +408,40 @@ class Queue(Generic[V]):
         claimer.on_jobs_received()  # last, so that an interrupted `take` returns the job
         return job
 
-    def _change(
-        self, job_id: str, prefix: bytes, update: Callable[[Ticket], Ticket | None]
-    ) -> bool:
-        """Change or remove the job with an ID, if it is under `prefix`."""
+    def _change(self, job_id: str, try_change: Callable[[bytes], bool]) -> bool:
+        """Find the job with an ID, and call `try_change` with the name of its ticket."""
         encoded_id = encode_id(job_id)
         id_prefix = self._tickets.id_prefix(encoded_id)
         tried_name = b""
         while found := self._raw_clerk.call(op.sort(id_prefix, limit=1, keys_only=True)):
             name = found[0].key.removeprefix(id_prefix) + encoded_id
-            # A change fails if the job has just got a new ticket, or is not under `prefix`. Only a
+            # A change fails if the job has just got a new ticket, or is in another state. Only a
             # new ticket is a reason to try again.
             if name == tried_name:
                 break
             tried_name = name
-            new_ticket = update(Ticket.parse(name))
-            change = JobChange(prefix + name, new_ticket)
-            if all(self._claimer().apply([change])):
+            if try_change(name):
                 return True
         return False
+
+    def _try_cancel(self, name: bytes) -> bool:
+        if self._delete([self._tickets.waiting + name]):
+            return True
+        ticket = Ticket.parse(name)
+        orphans = [key for key in self._orphans() if self._tickets.ticket_of(key) == ticket]
+        return self._delete(orphans) > 0
+
+    def _try_retry(self, name: bytes) -> bool:
+        ticket = Ticket.parse(name)._replace(failures=0, was_lost=False)
+        return all(self._claimer().apply([JobChange(self._tickets.dead + name, ticket)]))
+
+    def _try_discard(self, name: bytes) -> bool:
+        return self._delete([self._tickets.dead + name]) > 0
+
+    def _orphans(self) -> list[bytes]:
+        """Return the keys of the jobs whose workers are gone, and which nobody has recovered."""
+        _, (taken, workers) = read_together(self._raw_clerk, *self._tickets.read_taken())
+        return self._tickets.orphans(taken, workers)
 
     def _pages(self, prefix: bytes, *, keys_only: bool = False) -> Iterator[list[Item]]:
         rest: tuple[bytes, bytes] | None = key_range(prefix)
@@ -429,13 +451,19 @@ class Queue(Generic[V]):
             if items:
                 yield items
 
-    def _delete_all(self, *prefixes: bytes) -> int:
+    def _delete_all(self, prefix: bytes, revision: int) -> int:
+        """Delete the jobs that have been under a prefix since a revision."""
         count = 0
-        revision, _ = read_clock(self._clerk, self._tickets.timer)
-        for prefix in prefixes:
-            for items in self._pages(prefix, keys_only=True):
-                old = [item.key for item in items if item.mod_revision <= revision]
-                removals = [JobChange(key, new=None) for key in old]
-                were_removed = self._claimer().apply(removals)
-                count += sum(were_removed)
+        for items in self._pages(prefix, keys_only=True):
+            old = [item.key for item in items if item.mod_revision <= revision]
+            count += self._delete(old)
+        return count
+
+    def _delete(self, keys: Sequence[bytes]) -> int:
+        """Delete the jobs that are still under these keys, and return how many there were."""
+        count = 0
+        size = self._tickets.batch_max
+        for start in range(0, len(keys), size):
+            removals = [JobChange(key, new=None) for key in keys[start : start + size]]
+            count += sum(self._claimer().apply(removals))
         return count

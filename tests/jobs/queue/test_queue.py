@@ -273,6 +273,27 @@ def test_cancel_and_purge_spare_running_jobs(clerk):
     assert not job_keys(clerk, "purged")
 
 
+@pytest.mark.parametrize("method", ["cancel", "purge"])
+def test_a_dead_workers_job_is_deleted_whatever_attempts_it_has_left(clerk, method):
+    queue = Queue(clerk, method, max_attempts=1)
+    queue.put("", id="running")
+    running = queue.take()
+    queue.put("", id="lost")
+    for _ in range(2):  # to recover it from the second loss would make it a dead letter
+        lost = queue.take(timeout=30)
+        clerk.call(op.revoke(lost._claim.lease))
+    assert queue.counts() == (1, 0, 1, 0)
+
+    if method == "cancel":
+        assert [queue.cancel("running"), queue.cancel("lost")] == [False, True]
+    else:
+        assert queue.purge() == 1
+
+    assert queue.counts() == (0, 0, 1, 0)
+    running.done()
+    assert not job_keys(clerk, method)
+
+
 def test_purge_removes_jobs_that_were_copied_from_a_cluster_with_higher_revisions(clerk):
     tickets = Queue(clerk, "copied")._tickets
     clerk.put(
