@@ -205,9 +205,15 @@ class AsyncClaimer(BaseClaimer):
         tickets = self.tickets
         start, end = tickets.future_starts(self.head.wall_ms)
         starts = await self._call(op.sort(start=start, end=end, limit=tickets.batch_max))
-        await self.apply([tickets.restart(item, self.head.wall_ms) for item in starts])
-        # The changes skip jobs that a worker has claimed, so their `start/` keys are deleted here.
-        await self._call(op.txn(then=[op.delete(item.key) for item in starts]))
+        changes = [tickets.restart(item, self.head.wall_ms) for item in starts]
+        await self.apply(changes)
+        # The changes skip jobs that a worker has claimed, so their `start/` keys are deleted here,
+        # unless the jobs have just returned to the queue.
+        deletions = [
+            op.txn([op.missing(change.key)], [op.delete(item.key)])
+            for item, change in zip(starts, changes, strict=True)
+        ]
+        await self._call(op.txn(then=deletions))
 
     async def _end_survey(self, listing: Listing, revision: int) -> None:
         if record_census := self._surveys.end(listing, revision):

@@ -380,8 +380,8 @@ class Tickets:
         if name != old_name:
             requests.append(_rename(self.id_key(old_name), self.id_key(name)))
             requests += self._unlist(old_name)
-            if new.due_ms and not is_full:
-                requests.append(op.put(self._start_key(new), b"%d" % new.wait_ms))
+        if new.due_ms and not is_full:  # a survey may have deleted it while the job was taken
+            requests.append(op.put(self._start_key(new), b"%d" % new.wait_ms))
         if error is not None:
             text = error.encode()
             if is_full:

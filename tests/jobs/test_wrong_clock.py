@@ -4,7 +4,7 @@ import os
 import struct
 import threading
 from itertools import count
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -73,6 +73,33 @@ def test_delays_that_began_in_the_future_start_again(clerk, set_error):
     assert queue.counts()[:2] == (0, 3)
     assert not problems(clerk)
     clerk.delete_prefix("ahead//")
+
+
+@pytest.mark.parametrize("returns_during_survey", [False, True])
+def test_a_job_that_was_running_when_the_clock_was_corrected_starts_its_delay_again(
+    clerk, set_error, returns_during_survey
+):
+    queue = Queue(clerk, f"running{returns_during_survey}")
+    set_error(YEAR_MS)
+    queue.put("", delay=0.05)
+    job = queue.take(timeout=30)
+    set_error(0)
+
+    other = queue._claimer()
+    apply = other.apply
+
+    def apply_and_requeue(changes):
+        results = apply(changes)
+        if job._attempt.peek_state() == "claimed":
+            job.requeue()
+        return results
+
+    with patch.object(other, "apply", apply_and_requeue if returns_during_survey else apply):
+        other.survey()
+    if not returns_during_survey:
+        job.requeue()
+
+    queue.take(timeout=30).done()
 
 
 def test_the_default_scheduler_is_checked_first_in_a_large_store(clerk, set_error, monkeypatch):
