@@ -398,6 +398,37 @@ def test_acquire_without_blocking_returns_a_token_or_zero(clerk):
         first.acquire(blocking=False, timeout=1)
 
 
+@pytest.mark.parametrize("recipe", RECIPES.values(), ids=RECIPES)
+def test_a_failed_try_writes_nothing_that_could_be_in_the_way_of_another(clerk, recipe):
+    with recipe(clerk, "tried") as holder:
+        assert not recipe(clerk, "tried").acquire(blocking=False)
+        with pytest.raises(LockTimeout):
+            recipe(clerk, "tried").acquire(timeout=0)
+
+        assert clerk.put("tried-next", "") == holder.token + 1
+
+
+@pytest.mark.parametrize("expiries", [1, 2])
+def test_a_free_lock_is_not_reported_as_taken_if_the_place_expires(clerk, monkeypatch, expiries):
+    def expire(_clerk, lease, _deadline):
+        places.append(lease.id)
+        if len(places) <= expiries:
+            clerk.call(op.revoke(lease))
+            raise LeaseExpired("the response was slower than the TTL")
+
+    places: list[int] = []
+    monkeypatch.setattr("kvorum.client.recipes._sync.lock.renew_if_overdue", expire)
+    lock = clerk.lock("slow")
+
+    if expiries == 1:
+        assert lock.acquire(blocking=False)
+        lock.release()
+    else:
+        with pytest.raises(Unavailable, match="raise the TTL"):
+            lock.acquire(blocking=False)
+    assert len(places) == 2 and not clerk.count("slow//")
+
+
 def test_acquire_without_blocking_does_not_hide_an_unreachable_cluster():
     with Clerk("127.0.0.1:1", timeout=0.05) as clerk, pytest.raises(ConnectionError):
         clerk.lock("try").acquire(blocking=False)

@@ -7,6 +7,9 @@ key before its own, so a release wakes one client instead of all of them.
 
 One write grants the lease and creates the key, and another revokes the lease. Waiters only read.
 A waiter holds nothing, so one that loses its place in the queue takes a new one at the end.
+
+A client that cannot wait reads first, and joins only if the lock is free. Otherwise the keys of
+overlapping attempts would be in each other's way, and a free lock could stay unused.
 """
 
 import math
@@ -78,7 +81,8 @@ class Lock(BaseLock[Lease]):
 
         Raises:
             LockTimeout: Another client held the lock for the whole timeout. If the cluster did not
-                respond, the error is `Unavailable` or `OutcomeUnknown` instead.
+                respond, or was slower than the TTL, the error is `Unavailable` or `OutcomeUnknown`
+                instead.
             UsageError: This instance already holds the lock or is waiting for it.
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
@@ -114,7 +118,7 @@ class Lock(BaseLock[Lease]):
 
     def locked(self) -> bool:
         """Return whether a new `acquire` would have to wait, for this client or any other."""
-        return self._clerk.call(op.count(self._prefix)) >= self._holders_max
+        return self._is_taken(Deadline(None))
 
     def __enter__(self) -> Self:
         self._acquire(self._timeout, is_in_block=True)
@@ -152,16 +156,26 @@ class Lock(BaseLock[Lease]):
                 del self._calls["acquire"]
 
     def _queue(self, deadline: Deadline, *, is_in_block: bool) -> int:
+        is_last_try = False
         while True:
             try:
-                return self._queue_once(deadline, is_in_block=is_in_block)
-            except LeaseExpired:
-                if not deadline.seconds_left:
+                if not deadline.seconds_left and self._is_taken(deadline):
                     return 0
+                return self._queue_once(deadline, is_in_block=is_in_block)
+            except LeaseExpired:  # which does not show that another client has the lock
+                if is_last_try:
+                    raise Unavailable(
+                        f"could not acquire {self._name!r}, because its lease of {self._ttl:g} s"
+                        " kept expiring before the cluster responded; retry, or raise the TTL"
+                    ) from None
+                is_last_try = not deadline.seconds_left
             except _TEMPORARY:
                 if not deadline.may_retry:
                     raise
             time.sleep(RETRY_S)
+
+    def _is_taken(self, deadline: Deadline) -> bool:
+        return self._clerk.call(deadline.limit(op.count(self._prefix))) >= self._holders_max
 
     def _queue_once(self, deadline: Deadline, *, is_in_block: bool) -> int:
         """Like `_try_acquire`, but raise `LeaseExpired` if this client loses its place."""
