@@ -3,29 +3,27 @@
 import math
 import os
 from bisect import bisect_right
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 
 from apscheduler.job import Job
 from apscheduler.triggers.base import BaseTrigger
 from msgspec.structs import replace
 
 from ...client import Clerk, op
-from .record import MICROSECOND, logger
+from .record import MICROSECOND, Record, logger
 from .timetable import RETRY_S, Entry
-
-LATE = timedelta(seconds=1)
-"""A claim that takes longer than this has waited for an outage."""
 
 
 class ClaimedFirings(BaseTrigger):
     """Replaces a claimed job's trigger, so that the scheduler runs exactly the claimed firings.
 
     The real trigger could give other times when it is asked again, later or with new jitter.
+    For the same reason, an extension continues from the firings that are already `won`.
     """
 
-    def __init__(self, job: Job, now: datetime) -> None:
-        self.times: list[datetime] = []
-        self.following: datetime | None = job.next_run_time
+    def __init__(self, job: Job, now: datetime, won: "ClaimedFirings | None" = None) -> None:
+        self.times: list[datetime] = won.times.copy() if won else []
+        self.following: datetime | None = won.following if won else job.next_run_time
         self._description = str(job.trigger)
         while self.following and self.following <= now:
             if job.coalesce:
@@ -48,39 +46,102 @@ class ClaimedFirings(BaseTrigger):
 class ClaimRequest:
     """An attempt to claim the firings of `job` up to `now`, which is in UTC.
 
-    The request has no timeout, so that its outcome becomes known even after an outage.
+    Its requests have no timeout, so that their outcome becomes known even after an outage.
+
+    Attributes:
+        future: The outcome of the latest request, which is the claim or its extension.
+        needs_pool: Whether the job will be submitted to a thread or process pool.
     """
 
-    def __init__(self, db: Clerk[bytes], entry: Entry, job: Job, now: datetime) -> None:
-        firings = ClaimedFirings(job, now)
-        record = replace(entry.record, last_run=firings.times[-1].astimezone(UTC))
-        if firings.following:
-            record = record.with_job(job.__getstate__() | {"next_run_time": firings.following})
-        else:
-            record = record.tombstone()
-        job.trigger, job.next_run_time = firings, firings.times[0]
+    def __init__(
+        self, db: Clerk[bytes], entry: Entry, job: Job, now: datetime, *, needs_pool: bool
+    ) -> None:
         self.job = job
+        self.needs_pool = needs_pool
+        self._db = db
         self._entry = entry
         self._sent_at = now
-        self._value = replace(record, claim=os.urandom(16)).encode()
+        self._firings = ClaimedFirings(job, now)
+        self._extended: ClaimedFirings | None = None
+        record = self._record(self._firings)
+        self._values = [record.encode()]  # what the requests write if they succeed
         unchanged = op.mod_revision(entry.key) == entry.revision
-        advance = op.put(entry.key, self._value, ttl=record.ttl)
+        advance = op.put(entry.key, self._values[0], ttl=record.ttl)
         self.future = db.submit(op.txn([unchanged], [advance], timeout=math.inf))
         entry.postpone()
 
+    def extend(self, now: datetime) -> bool:
+        """If the completed request has won, also claim the firings that have become due since.
+
+        Submitted separately, they would not be coalesced with the earlier ones, and
+        `max_instances` would discard them while those run. A claim is extended only once, so that
+        the job runs even if every request takes longer than its interval.
+
+        Returns:
+            Whether an extension was sent, and has replaced `future`.
+        """
+        if self._extended or self.future.exception() or not self.future.result().succeeded:
+            return False
+        if self._firings.following is None or self._firings.following > now:
+            return False
+        key = self._entry.key
+        try:
+            extended = ClaimedFirings(self.job, now, won=self._firings)
+            record = self._record(extended)
+            unchanged = op.value(key) == self._values[0]
+            advance = op.put(key, record.encode(), ttl=record.ttl)
+            request = op.txn([unchanged], [advance], [op.get(key)], timeout=math.inf)
+            self.future = self._db.submit(request)
+        except Exception as error:  # noqa: BLE001 - the application's trigger can raise anything
+            logger.warning("cannot extend the claim of job %r: %r", self.job.id, error)
+            return False
+        self._extended = extended
+        self._values.append(record.encode())
+        return True
+
     def finish(self, now: datetime) -> bool:
         """Handle the outcome of the completed request, and return whether to run the job."""
+        firings = self._outcome_of_extension() if self._extended else self._outcome_of_claim(now)
+        if firings is None:
+            return False
+        self.job.trigger = firings
+        self.job.next_run_time = firings.times[0]
+        return True
+
+    def undo(self) -> list[op.Request[op.TxnResult]]:
+        """Return the requests that give the firings back, if this claim has won them."""
+        key, previous = self._entry.key, self._entry.record.encode()
+        self._entry.postpone(self._sent_at.timestamp())
+        return [
+            op.txn([op.value(key) == value], [op.put(key, previous)], timeout=math.inf)
+            for value in self._values
+        ]
+
+    def _record(self, firings: ClaimedFirings) -> Record:
+        """Return the job's record after these firings."""
+        record = replace(self._entry.record, last_run=firings.times[-1].astimezone(UTC))
+        if firings.following:
+            record = record.with_job(self.job.__getstate__() | {"next_run_time": firings.following})
+        else:
+            record = record.tombstone()
+        return replace(record, claim=os.urandom(16))
+
+    def _outcome_of_claim(self, now: datetime) -> ClaimedFirings | None:
         if error := self.future.exception():
             logger.warning("cannot claim job %r: %s", self.job.id, error)
             self._entry.postpone(now.timestamp() + RETRY_S)
-            return False
-        following = self.job.trigger.following
-        if self.job.coalesce and now - self._sent_at > LATE and following and following <= now:
-            return False  # the next claim stands for all firings of the outage
-        return self.future.result().succeeded
+            return None
+        return self._firings if self.future.result().succeeded else None
 
-    def undo(self) -> op.Request[op.TxnResult]:
-        """Return the request that gives the firings back, if this claim has won them."""
-        key, previous = self._entry.key, self._entry.record.encode()
-        self._entry.postpone(self._sent_at.timestamp())
-        return op.txn([op.value(key) == self._value], [op.put(key, previous)], timeout=math.inf)
+    def _outcome_of_extension(self) -> ClaimedFirings | None:
+        if error := self.future.exception():
+            # Even if the outcome is unknown, another process may run the later firings.
+            logger.warning("cannot extend the claim of job %r: %s", self.job.id, error)
+            return self._firings
+        result = self.future.result()
+        if result.succeeded:
+            return self._extended
+        last_run = Record.decode(self._entry.key, result.results[0]).last_run
+        if self.job.coalesce and last_run and last_run > self._firings.times[-1]:
+            return None  # another process has claimed a later firing, which stands for this one
+        return self._firings

@@ -21,6 +21,7 @@ from apscheduler.util import ref_to_obj
 from ...client import KvorumError, Transaction, op
 from ..integration import Database, connector, is_impossible
 from .claim import ClaimedFirings, ClaimRequest
+from .pools import are_pools_closed, needs_pool
 from .record import TOMBSTONE_S_MAX, Record, StoredJob, digest, logger, schedule_digest
 from .timetable import RETRY_S, Entry, Timetable
 
@@ -86,8 +87,9 @@ class KvorumJobStore(BaseJobStore):
                 for entry in heapq.nsmallest(CLAIMS_MAX, due, key=lambda entry: entry.claim_at):
                     self._claim(entry, now)
                 wait([claim.future for claim in self._claims], CLAIM_WAIT_S)
-            done = [claim for claim in self._claims if claim.future.done()]
-            self._claims = [claim for claim in self._claims if claim not in done]
+            if are_pools_closed():  # the exit may have begun during a claim
+                self._give_back([claim for claim in self._claims if claim.needs_pool])
+            done = self._take_completed_claims(now)
         jobs = [claim.job for claim in done if claim.finish(now)]
         self._finished = {job.id for job in jobs if job.trigger.following is None}
         return jobs
@@ -188,8 +190,13 @@ class KvorumJobStore(BaseJobStore):
         try:
             job = self._load(entry.record)
             # The scheduler would remove a job whose executor it lacks.
-            self._scheduler._lookup_executor(job.executor)  # noqa: SLF001 - no public API
-            claim = ClaimRequest(self._connect(), entry, job, now)
+            executor = self._scheduler._lookup_executor(job.executor)  # noqa: SLF001 - no public API
+            is_pooled = needs_pool(job, executor)
+            if is_pooled and are_pools_closed():
+                logger.warning("leaving %r to other processes: Python is exiting", entry.key)
+                entry.postpone()
+                return
+            claim = ClaimRequest(self._connect(), entry, job, now, needs_pool=is_pooled)
         except Exception as error:  # noqa: BLE001 - unpickling can raise anything
             logger.warning("leaving %r to other processes: %r", entry.key, error)
             entry.postpone(now.timestamp() + self._scheduler.jobstore_retry_interval)
@@ -197,10 +204,26 @@ class KvorumJobStore(BaseJobStore):
             self._claims.append(claim)
             claim.future.add_done_callback(self._wake)
 
+    def _take_completed_claims(self, now: datetime) -> list[ClaimRequest]:
+        """Remove and return the claims that have their outcome and need no extension."""
+        completed = []
+        for claim in [claim for claim in self._claims if claim.future.done()]:
+            if claim.extend(now):
+                claim.future.add_done_callback(self._wake)
+            else:
+                self._claims.remove(claim)
+                completed.append(claim)
+        return completed
+
     def _undo_claims(self, _event: object = None) -> None:
-        with self._claims_lock, suppress(KvorumError):
-            claims, self._claims = self._claims, []
-            wait([self._connect().submit(claim.undo()) for claim in claims], RETRY_S)
+        with self._claims_lock:
+            self._give_back(self._claims)
+
+    def _give_back(self, claims: list[ClaimRequest]) -> None:
+        self._claims = [claim for claim in self._claims if claim not in claims]
+        requests = [request for claim in claims for request in claim.undo()]
+        with suppress(KvorumError):
+            wait([self._connect().submit(request) for request in requests], RETRY_S)
 
     def _wake(self, _future: object = None) -> None:
         with suppress(AttributeError, RuntimeError):  # the event loop is gone after a shutdown

@@ -2,15 +2,26 @@
 
 import asyncio
 import random
+import subprocess
 import sys
+import threading
+from concurrent.futures import Future
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
-from apscheduler.events import EVENT_JOB_EXECUTED, EVENT_JOB_MISSED
-from apscheduler.executors.pool import ProcessPoolExecutor
+from apscheduler.events import (
+    EVENT_JOB_EXECUTED,
+    EVENT_JOB_MISSED,
+    EVENT_JOB_SUBMITTED,
+    EVENT_SCHEDULER_PAUSED,
+    SchedulerEvent,
+)
+from apscheduler.executors.asyncio import AsyncIOExecutor
+from apscheduler.executors.debug import DebugExecutor
+from apscheduler.executors.pool import ProcessPoolExecutor, ThreadPoolExecutor
 from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
 from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
@@ -20,14 +31,34 @@ from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
-from kvorum import Compacted, Unavailable, Watch
+from kvorum import Clerk, Compacted, OutcomeUnknown, Unavailable, Watch
 from kvorum.jobs.apscheduler import KvorumJobStore
-from tests.support.waiting import until
+from tests.support.waiting import async_until, until
 
 pytestmark = pytest.mark.slow
 
+EXITING_PROGRAM = """
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from kvorum.jobs.apscheduler.pools import are_pools_closed
+
+def outlast_the_pool():
+    with suppress(RuntimeError):
+        while True:
+            pool.submit(int).result()
+    print(are_pools_closed())
+
+print(are_pools_closed())
+pool = ThreadPoolExecutor(2)
+pool.submit(outlast_the_pool)
+"""
+
 
 def work(*_args: object):
+    pass
+
+
+async def async_work():
     pass
 
 
@@ -64,6 +95,21 @@ def start(db, events):
 def claim(scheduler, now):
     [job] = until(lambda: scheduler.store.get_due_jobs(now))
     return job
+
+
+def win_slowly(node, scheduler, **options: object):
+    """Add an hourly job, and win its first firing without the store noticing yet.
+
+    Returns the times of the first four firings.
+    """
+    job = scheduler.add_job(work, "interval", hours=1, id="job", **options)
+    times = [job.next_run_time + timedelta(hours=hours) for hours in range(4)]
+    until(lambda: scheduler.store._entries())
+    node.pause("node1")
+    assert scheduler.store.get_due_jobs(times[0]) == []
+    node.resume("node1")
+    assert scheduler.store._claims[0].future.result(60).succeeded
+    return times
 
 
 def test_jobs_added_elsewhere_run_once_with_their_misfire_options(start, events):
@@ -222,6 +268,129 @@ def test_a_stopping_scheduler_gives_back_an_unconfirmed_claim(start, node, db, s
 
     until(lambda: db.lookup("apscheduler/jobs/job").version == 3)
     assert claim(start(paused=True), due).id == "job"
+
+
+@pytest.mark.parametrize("coalesce", [False, True])
+def test_a_late_claim_is_extended_only_once(start, node, coalesce):
+    scheduler = start(paused=True)
+    times = win_slowly(node, scheduler, coalesce=coalesce)
+
+    assert scheduler.store.get_due_jobs(times[2]) == []
+    job = claim(scheduler, times[3])  # the extension is late too
+    assert job._get_run_times(times[3]) == (times[2:3] if coalesce else times[:3])
+    assert claim(start(paused=True), times[3])._get_run_times(times[3]) == times[3:]
+
+
+def test_the_backlog_of_an_outage_runs_as_one_instance(start, node, events):
+    scheduler = start(paused=True)
+    first = in_hours(0)
+    times = [first + timedelta(seconds=0.3 * number) for number in range(4)]
+    trigger = IntervalTrigger(seconds=0.3, start_date=first, end_date=times[-1])
+    submitted: list[Any] = []
+    scheduler.add_listener(submitted.append, EVENT_JOB_SUBMITTED)
+    scheduler.add_job(work, trigger, next_run_time=first, coalesce=False)
+    until(lambda: scheduler.store._entries())
+    node.pause("node1")
+    scheduler.resume()
+    until(lambda: scheduler.store._claims and in_hours(0) > times[-1])
+    node.resume("node1")
+
+    until(lambda: submitted and len(events) == len(times))
+    assert [event.scheduled_run_times for event in submitted] == [times]
+    assert scheduler.get_jobs() == []
+
+
+@pytest.mark.parametrize("coalesce", [False, True])
+def test_an_extension_leaves_what_another_process_has_claimed(start, node, coalesce):
+    slow, other = start(paused=True), start(paused=True)
+    times = win_slowly(node, slow, coalesce=coalesce)
+    assert claim(other, times[1])._get_run_times(times[1]) == [times[1]]
+
+    assert slow.store.get_due_jobs(times[2]) == []
+    slow.store._claims[0].future.result(60)
+    runs = [job._get_run_times(times[2]) for job in slow.store.get_due_jobs(times[2])]
+    assert runs == ([] if coalesce else [times[:1]])
+    assert other.get_job("job").next_run_time == times[2]
+
+
+@pytest.mark.parametrize("change", ["pause_job", "remove_job"])
+def test_a_job_that_changes_before_the_extension_runs_only_what_was_won(start, node, change):
+    slow, other = start(paused=True), start(paused=True)
+    times = win_slowly(node, slow)
+    getattr(other, change)("job")
+
+    assert claim(slow, times[2])._get_run_times(times[2]) == times[:1]
+    assert not any(job.next_run_time for job in other.get_jobs())
+
+
+@pytest.mark.parametrize("is_sent", [False, True])
+def test_the_won_firing_runs_if_the_extension_ends_with_an_error(start, node, monkeypatch, is_sent):
+    scheduler = start(paused=True)
+    times = win_slowly(node, scheduler)
+    unknown: Future[None] = Future()
+    unknown.set_exception(OutcomeUnknown("the session has expired"))
+    with monkeypatch.context() as patch:
+        patch.setattr(Clerk, "submit", Mock(side_effect=[unknown if is_sent else Unavailable("")]))
+        assert claim(scheduler, times[2])._get_run_times(times[2]) == times[:1]
+    assert claim(scheduler, times[2])._get_run_times(times[2]) == [times[2]]
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_a_pause_gives_back_a_claim_with_its_extension(start, node, monkeypatch, is_applied):
+    scheduler = start(paused=True)
+    times = win_slowly(node, scheduler, coalesce=False)
+    with monkeypatch.context() as patch:
+        if not is_applied:
+            patch.setattr(Clerk, "submit", Mock(return_value=Future()))
+        assert scheduler.store.get_due_jobs(times[2]) == []
+    scheduler._dispatch_event(SchedulerEvent(EVENT_SCHEDULER_PAUSED))
+
+    until(lambda: scheduler.get_job("job").next_run_time == times[0])
+    assert claim(scheduler, times[2])._get_run_times(times[2]) == times[:3]
+
+
+async def test_an_exiting_process_runs_only_jobs_that_need_no_pool(db, events, monkeypatch, caplog):
+    store = KvorumJobStore(db)
+    executors = {
+        "default": AsyncIOExecutor(),
+        "threads": ThreadPoolExecutor(),
+        "processes": ProcessPoolExecutor(),
+        "direct": DebugExecutor(),
+    }
+    scheduler = AsyncIOScheduler(
+        jobstores={"default": store}, executors=executors, job_defaults={"misfire_grace_time": None}
+    )
+    scheduler.add_listener(events.append, EVENT_JOB_EXECUTED)
+    monkeypatch.setattr(threading, "_SHUTTING_DOWN", True)
+    scheduler.start()
+    scheduler.add_job(async_work, id="coroutine")
+    for name in executors:
+        scheduler.add_job(work, id=name, executor=name)
+
+    await async_until(lambda: len(events) >= 2 and caplog.text.count("is exiting") >= 3)
+    assert {event.job_id for event in events} == {"coroutine", "direct"}
+    assert [job.id for job in scheduler.get_jobs()] == ["default", "threads", "processes"]
+    await async_until(lambda: store.get_next_run_time() > in_hours(0.5))  # it does not spin
+    scheduler.shutdown()
+
+
+@pytest.mark.parametrize("needs_pool", [False, True])
+def test_an_exit_during_a_claim_gives_back_only_a_job_that_needs_a_pool(
+    start, node, monkeypatch, needs_pool
+):
+    executor = ThreadPoolExecutor() if needs_pool else DebugExecutor()
+    scheduler = start(paused=True, executors={"default": executor})
+    times = win_slowly(node, scheduler)
+    monkeypatch.setattr(threading, "_SHUTTING_DOWN", True)
+
+    assert len(scheduler.store.get_due_jobs(times[0])) == (0 if needs_pool else 1)
+    until(lambda: scheduler.get_job("job").next_run_time == times[0 if needs_pool else 1])
+
+
+def test_closed_pools_are_noticed_while_python_waits_for_their_jobs():
+    """This fails if a version of Python drops or changes `threading._SHUTTING_DOWN`."""
+    command = [sys.executable, "-c", EXITING_PROGRAM]
+    assert subprocess.check_output(command, text=True, timeout=120).split() == ["False", "True"]
 
 
 async def test_an_outage_is_coalesced_and_does_not_block_the_event_loop(node, db, events):
