@@ -12,6 +12,7 @@ from ....client import (
     KvorumError,
     LeaseExpired,
     MembershipRejected,
+    OutcomeUnknown,
     Overloaded,
     PermissionDenied,
     QuotaExceeded,
@@ -158,9 +159,12 @@ def failed(error: EtcdError) -> CallFailed:
 def to_etcd_error(error: KvorumError) -> CallFailed:
     """Convert a Kvorum client error to the error that etcd would report.
 
-    Errors without an etcd equivalent, such as `OutcomeUnknown`, become timeouts. This is safe,
-    because etcd clients neither retry a write that timed out nor assume that it failed.
+    `OutcomeUnknown`, whatever its cause, and errors without an etcd equivalent become timeouts.
+    This is safe, because etcd clients neither retry a write that timed out nor assume that it
+    failed.
     """
+    if isinstance(error, OutcomeUnknown):
+        return failed(TIMED_OUT)
     if isinstance(error, BatchFailed):  # the gateway batches only reads
         error = next(each for each in error.results if isinstance(each, KvorumError))
     return failed(_BY_CODE.get(error.code) or _BY_ERROR.get(type(error), TIMED_OUT))

@@ -25,12 +25,24 @@ from kvorum.gateways.etcd.transport.json_api import JsonApi
 from kvorum.gateways.etcd.wakeup import Wakeup
 from kvorum.gateways.http import HttpRequest
 from kvorum.kv.clerk.op.requests import renew_leases
-from kvorum.kv.clerk.outcomes import rejected
+from kvorum.kv.clerk.outcomes import Failed, Unknown, rejected
 from kvorum.kv.commands.validate import SizeLimits
 from kvorum.messages.client import STALE
 from tests.etcd import transactions
 from tests.etcd.gateway.bbolt_reader import read_buckets
 from tests.etcd.gateway.in_process import Gateway, fetch, run, with_gateway
+
+
+def test_only_a_write_that_was_certainly_refused_gets_the_error_of_its_token():
+    code = ErrorCode.INVALID_CREDENTIALS
+    refused = to_etcd_error(make_error(Failed(code), None, SizeLimits()))
+    unknown = to_etcd_error(make_error(Unknown(code), None, SizeLimits()))
+
+    assert refused.message == "etcdserver: invalid auth token"
+    assert (unknown.code, unknown.message) == (
+        StatusCode.UNAVAILABLE,
+        "etcdserver: request timed out",
+    )
 
 
 def test_a_member_change_while_voters_are_down_fails_with_etcds_error():
