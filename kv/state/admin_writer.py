@@ -55,9 +55,12 @@ class AdminWriter:
             return False
         value_bytes_max = min(space.value_bytes_max, DEFAULT_SPACE.value_bytes_max)
         with self.edit_regions() as catalog:
-            # Clients may remember a space of this name from before a restore.
-            revision_min = max(revision_min, self._txn.backups.restore_revision)
-            catalog.create_space(space._replace(value_bytes_max=value_bytes_max), revision_min)
+            catalog.create_space(
+                space._replace(value_bytes_max=value_bytes_max),
+                revision_min,
+                restore_revision=self._txn.backups.restore_revision,
+                cluster_revision=self._txn.revision,
+            )
         return True
 
     @contextmanager

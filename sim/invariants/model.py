@@ -370,8 +370,12 @@ class Model:
             return False
         value_bytes_max = min(space.value_bytes_max, DEFAULT_SPACE.value_bytes_max)
         with self.edit_regions() as catalog:
-            revision_min = max(revision_min, self.backups.restore_revision)
-            catalog.create_space(space._replace(value_bytes_max=value_bytes_max), revision_min)
+            catalog.create_space(
+                space._replace(value_bytes_max=value_bytes_max),
+                revision_min,
+                restore_revision=self.backups.restore_revision,
+                cluster_revision=self.revision,
+            )
         return True
 
     @contextmanager

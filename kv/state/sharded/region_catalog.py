@@ -177,12 +177,31 @@ class CatalogEditor:
         self._leaving = leaving
         self._unsharded = unsharded
 
-    def create_space(self, space: ShardedSpace, revision_min: int) -> None:
+    def create_space(
+        self,
+        space: ShardedSpace,
+        revision_min: int,
+        *,
+        restore_revision: int = 0,
+        cluster_revision: int = 0,
+    ) -> None:
         """Add a sharded keyspace with one region, which has no replicas yet.
 
-        Its first revision is `revision_min`, which a restore from a backup sets. It may be higher
-        if `revision_min` is 0, or if any region has ever been removed from the cluster.
+        It starts at the catalog's `next_revision`, above all that clients may remember of an
+        earlier space with its name. If it has a minimum, it starts exactly there instead, unless
+        any region has ever been removed from the cluster.
+
+        Args:
+            space: The space's name and options.
+            revision_min: The minimum that a restore asks for, or 0.
+            restore_revision: That of the last restore or recovery. It is a minimum too, because
+                clients may remember a space from before then.
+            cluster_revision: The revision of the unsharded spaces, one of which may have had this
+                name. Only a space that is being restored can start at or below it.
         """
+        self._change(next_revision=max(self.catalog.next_revision, cluster_revision + 1))
+        if revision_min or restore_revision > cluster_revision:
+            revision_min = max(revision_min, restore_revision)
         catalog = self.catalog
         is_exact = revision_min and len(catalog.regions) == catalog.last_region
         revision = revision_min if is_exact else max(catalog.next_revision, revision_min)
