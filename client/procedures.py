@@ -4,14 +4,15 @@ Such a *procedure* is a generator that yields actions, such as a request. `perfo
 its twin, takes each action, and sends the result or throws the error into the generator.
 """
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 from typing import Any, NamedTuple, TypeVar
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
 from ..kv.clerk.admin import NodeRequest
 from ..kv.clerk.op import Request
-from .errors import NotApplied
+from .errors import ErrorCode, NotApplied, OutcomeUnknown
 
 T = TypeVar("T")
 
@@ -26,6 +27,9 @@ class Sleep(NamedTuple):
 
     seconds: float
 
+
+_FINAL_REFUSALS = ErrorCode.SPACE_NOT_FOUND, ErrorCode.TOO_MANY_PEERS
+"""After these errors, even a change that was accepted cannot finish."""
 
 ClientProcedure = Generator[
     Request[Any] | NodeRequest[Any] | list[NodeRequest[Any]] | Sleep | None, Any, T
@@ -49,3 +53,26 @@ def current_transport() -> ClientProcedure[AnyTransport]:
     """Return the clerk's transport, for what it knows about the cluster."""
     transport: AnyTransport = yield None
     return transport
+
+
+@contextmanager
+def after_acceptance(change: str, advice: str) -> Iterator[None]:
+    """Surround the requests that follow once the cluster has accepted a change.
+
+    If one of them fails or is refused, its `NotApplied` would seem to be about the change. This
+    raises `OutcomeUnknown` instead.
+
+    Args:
+        change: Names the change in the error, such as "the split".
+        advice: How to find out whether the change has finished.
+    """
+    try:
+        yield
+    except NotApplied as error:
+        if error.code in _FINAL_REFUSALS:
+            raise
+        raise OutcomeUnknown(
+            f"the cluster has accepted {change}, but it may not have finished; {advice}. A later"
+            f" request failed: {error}",
+            code=error.code,
+        ) from error

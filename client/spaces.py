@@ -11,7 +11,7 @@ from ..kv.commands.spaces import CreateSpace
 from ..messages.meta import DEFAULT_SPACE
 from ..platforms.clocks import monotonic
 from .errors import InvalidRequest, OutcomeUnknown
-from .procedures import POLL_S, ClientProcedure, Sleep, call, current_transport
+from .procedures import POLL_S, ClientProcedure, Sleep, after_acceptance, call, current_transport
 
 
 def create_space(request: Request[bool]) -> ClientProcedure[bool]:
@@ -29,7 +29,8 @@ def drop_space(name: Text, timeout: Duration | None) -> ClientProcedure[bool]:
     seconds = transport.timeout if timeout is None else to_seconds(timeout, "timeout")
     deadline = monotonic() + seconds
     while True:
-        listed = yield from call(listing)
+        with after_acceptance("the drop", "see `kvorum region list`"):
+            listed = yield from call(listing)
         if not any(space.is_dropping for space in listed.spaces):
             return existed
         if monotonic() >= deadline:

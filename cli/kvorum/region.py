@@ -188,7 +188,10 @@ def split(cluster: Regions, space: str, key: bytes, timeout: float | None) -> No
         as_invalid_input(ValueError),
     ):
         is_new = cluster.clerk.admin.split_region(space, key, timeout=timeout)
-    child = _region_with(cluster.read(), space, key)
+    try:
+        child = _region_with(cluster.read(), space, key)
+    except OperationError as error:
+        raise OperationError(f"the split has finished, but {error}") from None
     if child is None:
         raise OperationError(f"space {space} was dropped during the split")
     where = f"region {child.id} starts at '{show_key(child.start)}'"

@@ -21,7 +21,7 @@ from ...messages.client import ListedMember, Status
 from ...messages.codec import INTEGER_MAX
 from ...platforms.clocks import monotonic
 from ..errors import NoSuchSpace, OutcomeUnknown
-from ..procedures import POLL_S, ClientProcedure, Sleep, call
+from ..procedures import POLL_S, ClientProcedure, Sleep, after_acceptance, call
 from .nodes import known_members, read_statuses
 from .status import leadership
 
@@ -211,9 +211,12 @@ def delete_role(role: str) -> ClientProcedure[None]:
         existed = yield from _change_users(op.delete(_key(ROLE_PREFIX, role)))
     if not existed:
         raise LookupError(f"role {role} does not exist")
-    for user in (yield from list_users()):
-        if role in user.roles:
-            yield from revoke_role(user.name, role)
+    advice = "revoke the role from any user that `kvorum user list` still shows with it"
+    with after_acceptance(f"the deletion of role {role}", advice):
+        for user in (yield from list_users()):
+            if role in user.roles:
+                with suppress(LookupError):  # the user has just been deleted
+                    yield from revoke_role(user.name, role)
 
 
 def grant_permission(role: str, added: Permission) -> ClientProcedure[None]:
@@ -292,7 +295,8 @@ def _late_nodes(
     awaited = {member.node for member in members if needs_all}
     term = index = 0
     while True:
-        statuses = yield from read_statuses(each.client for each in members if each.client)
+        with after_acceptance("the change", "see `kvorum status` for nodes that are behind"):
+            statuses = yield from read_statuses(each.client for each in members if each.client)
         responses = {status.node: status for status in statuses.values() if status}
         leader = _current_leader(members, responses)
         if leader and leader.term != term:

@@ -1,7 +1,7 @@
 """Lists and changes regions. The methods of `Admin` document the arguments and errors."""
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import TypeVar
 
 from ...kv.clerk.op import Consistency, Request, Text
@@ -18,7 +18,7 @@ from ...messages.errors import ErrorCode
 from ...messages.regions import Boundary, RegionRecord, ShardedSpace
 from ...platforms.clocks import monotonic
 from ..errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
-from ..procedures import POLL_S, ClientProcedure, Sleep, call
+from ..procedures import POLL_S, ClientProcedure, Sleep, after_acceptance, call
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses
 from .progress import ProgressWait
 from .recovery import pending_successor, recovery_obstacle, survivors
@@ -65,6 +65,10 @@ class _Change:
                     raise
             yield from self._sleep()
 
+    def accepted(self) -> AbstractContextManager[None]:
+        """Surround the requests that follow the first one."""
+        return after_acceptance(self._name, "see `kvorum region list --all`")
+
     def pause(self) -> ClientProcedure[None]:
         """Sleep until the next check, or raise `OutcomeUnknown` if the wait is over."""
         if self._wait.is_over(REGION_TIMEOUT_S):
@@ -101,19 +105,22 @@ def split(
     name = space_name(space)
     command = SplitRegion(name, encode_key(key), is_automatic=int(not keep))
     change = _Change("the split", timeout, lambda each: holds_key(each, name, command.key))
-    is_new = False
-    while True:  # a split is abandoned if a replica fails before the region is sealed
-        is_new |= yield from change.request(Request(command))
-        spaces = (yield from call(list_regions(name))).spaces
-        if not spaces:
-            raise NoSuchSpace(
-                "the space was dropped during the split", code=ErrorCode.SPACE_NOT_FOUND
-            )
-        start = spaces[0].sharding.shard_key(command.key)
-        regions = yield from list_all(name)
-        if any(each.start == start and each.is_serving and each.leader for each in regions):
-            return is_new
-        yield from change.pause()
+    is_new: bool = yield from change.request(Request(command))
+    with change.accepted():
+        while not (yield from _is_split(name, command.key)):
+            yield from change.pause()
+            # A split is abandoned if a replica fails before the region is sealed.
+            is_new |= yield from change.request(Request(command))
+    return is_new
+
+
+def _is_split(space: bytes, key: bytes) -> ClientProcedure[bool]:
+    spaces = (yield from call(list_regions(space))).spaces
+    if not spaces:
+        raise NoSuchSpace("the space was dropped during the split", code=ErrorCode.SPACE_NOT_FOUND)
+    start = spaces[0].sharding.shard_key(key)
+    regions = yield from list_all(space)
+    return any(each.start == start and each.is_serving and each.leader for each in regions)
 
 
 def merge(first: int, second: int, *, timeout: Duration | None) -> ClientProcedure[int]:
@@ -122,12 +129,14 @@ def merge(first: int, second: int, *, timeout: Duration | None) -> ClientProcedu
     space = next((each.space for each in records if each.id == first), b"")
     key: bytes = yield from change.request(Request(MergeRegions(first, second)))
     while True:
-        _, records = yield from read_catalog(space)
+        with change.accepted():
+            _, records = yield from read_catalog(space)
         newer = (each for each in records if each.id > max(first, second))
         spanning = (each for each in newer if each.start < key and (not each.end or key < each.end))
         merged = next(spanning, None)
         if merged:
-            info = yield from _region(merged.id)
+            with change.accepted():
+                info = yield from _region(merged.id)
             if merged.children or (info and info.is_serving and info.leader):
                 return merged.id
         elif all(each.boundary is not Boundary.UNWANTED for each in records if each.start == key):
@@ -144,7 +153,8 @@ def move(
     command = MovePeer(region, 0, source_id, target_id)
     is_new: bool = yield from change.request(Request(command))
     while True:
-        page = yield from call(list_regions(after=region - 1))
+        with change.accepted():
+            page = yield from call(list_regions(after=region - 1))
         record = next((each for each in page.regions if each.id == region), None)
         if record is None:
             raise OutcomeUnknown(f"region {region} no longer exists; see `kvorum region list`")
@@ -171,15 +181,16 @@ def transfer(region: int, node: Node, *, timeout: Duration | None) -> ClientProc
     leader_id = yield from node_id(node)
     command = SetRegionLeader(region, 0, leader_id)
     yield from change.request(Request(command))
-    info = yield from _region(region)
-    while info and info.leader != command.node:
-        if info.preferred_leader != command.node:
-            raise OutcomeUnknown(
-                f"the cluster has chosen another leader for region {region} instead of node"
-                f" {node}; check that the node is running, and retry"
-            )
-        yield from change.pause()
+    with change.accepted():
         info = yield from _region(region)
+        while info and info.leader != command.node:
+            if info.preferred_leader != command.node:
+                raise OutcomeUnknown(
+                    f"the cluster has chosen another leader for region {region} instead of node"
+                    f" {node}; check that the node is running, and retry"
+                )
+            yield from change.pause()
+            info = yield from _region(region)
     if info is None:
         raise OutcomeUnknown(f"region {region} was split or deleted; see `kvorum region list`")
 
@@ -206,10 +217,11 @@ def recover(
         if obstacle:
             raise NotApplied(f"{obstacle}; see `kvorum region list`")
     successor = successor or (yield from change.request(Request(command)))
-    info = yield from _region(successor)
-    while info and not (info.is_serving and info.leader):
-        yield from change.pause()
+    with change.accepted():
         info = yield from _region(successor)
+        while info and not (info.is_serving and info.leader):
+            yield from change.pause()
+            info = yield from _region(successor)
     return successor
 
 

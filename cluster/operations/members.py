@@ -16,7 +16,14 @@ from ...client import Target, op
 from ...client._sync.clerk import Clerk
 from ...client.admin.monitor import ClusterStatus, describe_silent
 from ...client.admin.region_info import RegionInfo
-from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
+from ...client.errors import (
+    ErrorCode,
+    KvorumError,
+    MembershipRejected,
+    NotApplied,
+    OutcomeUnknown,
+    Unavailable,
+)
 from ...client.target import operator_target
 from ...config import (
     DAMAGED,
@@ -124,6 +131,7 @@ class MemberChanges:
         self._on_progress = on_progress
         self._on_notice = on_notice
         self._force = force
+        self._has_begun = False  # whether the cluster has accepted any step of a change
         operator = operator_target(cluster.config)  # another login might see only some regions
         self._regions = RegionReader(
             lambda: operator if operator.credentials else target, timeout_s
@@ -137,6 +145,7 @@ class MemberChanges:
         Raises:
             ConfigError: No node responds.
             OperationError: The cluster has no leader.
+            OutcomeUnknown: A request has failed after the cluster had accepted an earlier step.
         """
         with self._monitor, self._regions:
             try:
@@ -145,10 +154,16 @@ class MemberChanges:
                     raise ConfigError(self._snapshot.silence)
                 yield
             except Unavailable:
-                raise OperationError(
+                problem = (
                     "cannot change the membership without a leader, even with --force: "
                     + self._monitor.read().no_leader_advice
-                ) from None
+                )
+                error_type = OutcomeUnknown if self._has_begun else OperationError
+                raise error_type(self._with_progress(problem)) from None
+            except NotApplied as error:
+                if not self._has_begun:
+                    raise
+                raise OutcomeUnknown(self._with_progress(str(error)), code=error.code) from error
 
     def add(self, name: str, *, learner: bool = False, zone: str | None = None) -> ChangeResult:
         """Add a node as a learner and, unless `learner` is set, promote it once it has caught up.
@@ -393,12 +408,21 @@ class MemberChanges:
                         )
                         if silence := describe_silent(self._snapshot.members):
                             message += f". {silence}"
-                        raise ConfigError(message) from None
+                        raise ConfigError(self._with_progress(message)) from None
                 else:
+                    self._has_begun = True
                     return
                 for _ in self._monitor.poll_for(RETRY_S):
                     pass  # keeps the statuses current
                 self._refresh()
+
+    def _with_progress(self, problem: str) -> str:
+        if not self._has_begun:
+            return problem
+        return (
+            f"{problem}. The cluster has already accepted a part of the change: see `kvorum member"
+            " list`, and repeat the command to finish it"
+        )
 
     def _explanation(self, rejection: MembershipRejected, node_id: int, risk: str) -> str:
         """Return the template of the error message for a rejected change."""

@@ -39,6 +39,9 @@ class Admin(Linked[Transport]):
     an extra round of status requests. Timeouts are in seconds. With `timeout=None`, a call that
     changes a region waits until the change is complete, or has made no progress for ten minutes.
 
+    Once the cluster has accepted a change, a later request of the same call that fails or is
+    refused raises `OutcomeUnknown`, because the change continues.
+
     When authentication is enabled, all changes require the `admin` permission. A client that can
     read the cluster.key file is always an administrator, so the operator cannot be locked out.
     An empty user or role name raises `ValueError`.
