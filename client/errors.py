@@ -17,12 +17,12 @@ from ..kv.clerk.outcomes import Failed, Unknown
 from ..kv.commands import decode, encode, users_space
 from ..kv.commands.command import REWRITTEN_BYTES_MAX, Command
 from ..kv.commands.leases import Renew
-from ..kv.commands.members import SetLearner, SetMember
+from ..kv.commands.members import RemoveMember, SetLearner, SetMember
 from ..kv.commands.transaction import RESULT_BYTES_MAX, Transaction
 from ..kv.commands.validate import LIST_LENGTH_MAX, SizeLimits
 from ..kv.commands.work import LARGEST_COMMAND_FACTOR, WRITE_STEPS_MAX
 from ..messages.client_codec import request_bytes_max
-from ..messages.codec import INTEGER_MAX
+from ..messages.codec import INTEGER_MAX, MEMBERS_MAX, REMOVED_MAX
 from ..messages.errors import ErrorCode as ErrorCode  # noqa: PLC0414
 from ..messages.history import KeyRange
 
@@ -328,6 +328,8 @@ def _exceeded_limit(command: Iterable[Any], limit: int, limits: SizeLimits) -> t
     if limit == REWRITTEN_BYTES_MAX and isinstance(command, Transaction):
         subject = "total size of the stored values that the transaction rewrites"
         return subject, f"twice the largest plus {limit} bytes, or less in a full store; split it"
+    if limit == MEMBERS_MAX and any(map(_changes_members, _flatten(command))):
+        return "number of members", f"{MEMBERS_MAX}, and {REMOVED_MAX} including removed ones"
     if limit:
         is_result = limit == 2 * RESULT_BYTES_MAX and isinstance(command, Transaction)
         return "result" if is_result else "value", f"{limit} bytes"
@@ -356,6 +358,10 @@ def _flatten(command: Iterable[Any]) -> Iterator[Iterable[Any]]:
             yield from _flatten(part)
     else:
         yield command
+
+
+def _changes_members(command: Iterable[Any]) -> bool:
+    return isinstance(command, SetMember | SetLearner | RemoveMember)
 
 
 def _key(command: Iterable[Any]) -> bytes:

@@ -4,10 +4,12 @@ from random import Random
 
 import pytest
 
+from kvorum.client.errors import make_error
 from kvorum.kv.clerk.op import Request, count, increment, page
 from kvorum.kv.clerk.op import txn as transaction
 from kvorum.kv.clerk.op.admin import compact, remove_member, set_member
 from kvorum.kv.clerk.op.pagination import Paginator
+from kvorum.kv.clerk.outcomes import Failed
 from kvorum.kv.commands import FEATURE_LEVEL, decode_result, encode
 from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Key, Name, Rejected, Signed, Value
@@ -21,6 +23,7 @@ from kvorum.kv.commands.scan import Scan
 from kvorum.kv.commands.spaces import CreateSpace, DropSpace
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.ttl import Expire
+from kvorum.kv.commands.validate import SizeLimits
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.client import (
     VALUE_BYTES_LIMIT,
@@ -137,6 +140,9 @@ def test_the_number_of_members_is_limited(machine):
         ErrorCode.TOO_LARGE,
     ]
     assert len(machine.catalog.members) == MEMBERS_MAX
+    refusal = response.batches[0].results[MEMBERS_MAX]
+    error = make_error(Failed(refusal.code, refusal.value), added[-1].command, SizeLimits())
+    assert str(error).startswith("the number of members is too large; the limit is 64, and ")
 
 
 def test_a_rejected_operation_is_rolled_back(machine, monkeypatch):
