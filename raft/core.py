@@ -1,8 +1,8 @@
 """The public API of the Raft core, and the dispatch of incoming messages.
 
     create    start, create
-    input     step, tick, propose, propose_membership, read, transfer_leader, forget_leader,
-              campaign, step_down, suspend, force_single_voter
+    input     step, tick, skip_tick, propose, propose_membership, read, transfer_leader,
+              forget_leader, campaign, step_down, suspend, force_single_voter
     output    ready
     feedback  persisted, applied, state_saved, unreachable,
               snapshot_sent, snapshot_failed, snapshot_staged, snapshot_refused
@@ -91,6 +91,7 @@ __all__ = [
     "set_delays",
     "set_first_command",
     "set_log_trailing_bytes",
+    "skip_tick",
     "snapshot_failed",
     "snapshot_refused",
     "snapshot_sent",
