@@ -1270,7 +1270,8 @@ class AsyncPipeline(BasePipeline[AsyncTransport]):
     """Sends requests without waiting for their results; see `AsyncClerk.pipeline`.
 
     Writes are applied in order. A failed request does not stop the others. Leaving the
-    `async with` block waits for all requests, and raises the first error.
+    `async with` block waits for all requests, and raises the first error. A block that ends with
+    an exception does not wait, and its writes may still be applied.
     """
 
     _calls: deque[AsyncPendingCall[Any]]

@@ -16,8 +16,8 @@ _DISARM = "disarm it with `clerk alarm disarm`"
 
 NEAR_QUOTA = (
     "Delete keys, which `clerk du` helps to find, or raise storage.quota_bytes and restart the"
-    " nodes one at a time. Deleted keys count until their history is compacted, which"
-    " `clerk compact REVISION` does at once."
+    " nodes one at a time. Deleted keys count until their history is compacted. The size"
+    " falls a few seconds after `clerk compact REVISION`."
 )
 
 ALARMS = {

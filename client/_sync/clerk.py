@@ -1247,7 +1247,8 @@ class Pipeline(BasePipeline[Transport]):
     """Sends requests without waiting for their results; see `Clerk.pipeline`.
 
     Writes are applied in order. A failed request does not stop the others. Leaving the
-    `with` block waits for all requests, and raises the first error.
+    `with` block waits for all requests, and raises the first error. A block that ends with
+    an exception does not wait, and its writes may still be applied.
     """
 
     _calls: deque[PendingCall[Any]]

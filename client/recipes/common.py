@@ -59,10 +59,10 @@ class LeaseHolder(ProcessLocal, Generic[L]):
 
     @property
     def fence(self) -> Compare:
-        """A transaction condition that holds only while this client is the holder.
+        """A transaction condition that fails before another client can take this holder's place.
 
         Add it to the `when` list of a transaction. The writes in `then` are then skipped if this
-        client has lost its ownership, for example during a long pause.
+        client has been replaced, for example during a long pause.
 
         The transaction may use any space.
         """

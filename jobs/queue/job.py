@@ -104,8 +104,8 @@ class AsyncJob(ProcessLocal, Generic[V]):
     async def requeue(self, *, delay: op.Duration = 0) -> None:
         """Return the job to the queue without counting this attempt.
 
-        Any worker can take it after `delay`, in seconds or as a timedelta. If the claim has been
-        lost, this does nothing.
+        Any worker can take it after `delay`, in seconds or as a timedelta. If the claim has
+        expired, this does nothing. After an outage, it can work although `is_lost` is true.
 
         Raises:
             UsageError: The job was already completed or requeued.

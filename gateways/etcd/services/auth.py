@@ -96,7 +96,7 @@ class AuthService:
             await self._admin.delete_user(request.name)
 
     async def change_password(self, request: pb.AuthUserChangePasswordRequest, _: Context) -> None:
-        """Change a user's password, which invalidates the user's tokens."""
+        """Change a user's password, which invalidates the tokens of the previous one."""
         async with _translating_errors(errors.USER_NOT_FOUND):
             if request.password:
                 await self._callers.set_password(set_password, request.name, request.password)
