@@ -17,6 +17,8 @@ DESCRIPTOR_GAP_MAX = 1_024
 DESCRIPTORS_RESERVED = 256
 """The number of file descriptors reserved for peers and disk files. Clients cannot use them."""
 
+_STDERR = 2
+
 
 def descriptor_limit() -> int:
     """Return how many files this process may have open."""
@@ -64,6 +66,19 @@ def open_descriptors() -> list[int]:
             end = descriptor + DESCRIPTOR_GAP_MAX
         descriptor += 1
     return found
+
+
+def inheritable_descriptors() -> tuple[int, ...]:
+    """Return the descriptors that stay open across `exec`, except the standard streams.
+
+    Python opens none of these, so at a process's start they are the ones that it has inherited.
+    """
+    found = []
+    for descriptor in open_descriptors():
+        with suppress(OSError):
+            if descriptor > _STDERR and os.get_inheritable(descriptor):
+                found.append(descriptor)
+    return tuple(found)
 
 
 def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:

@@ -71,7 +71,7 @@ def lock(
     holder = session.clerk.lock(name, ttl=ttl, timeout=wait)
     with _hold(holder, f"another client holds the lock {os.fsdecode(name)}"):
         if command:
-            raise click.exceptions.Exit(_run_while_held(holder, command))
+            raise click.exceptions.Exit(_run_while_held(holder, command, session.descriptors))
         fields = json_field("lock", name) | {"token": holder.token}
         session.finish(Result(fields, b"%d\n" % holder.token))
         _wait_until_lost(holder)
@@ -142,7 +142,7 @@ def _wait_until_lost(holder: Lock) -> None:
         time.sleep(CHECK_S)
 
 
-def _run_while_held(holder: Lock, command: Sequence[str]) -> int:
+def _run_while_held(holder: Lock, command: Sequence[str], descriptors: Sequence[int]) -> int:
     """Run a command for as long as the lock is held, and return its exit code.
 
     Raises:
@@ -150,7 +150,7 @@ def _run_while_held(holder: Lock, command: Sequence[str]) -> int:
     """
     environment = os.environ | {"KVORUM_LOCK_TOKEN": str(holder.token)}
     with adopting_orphans():
-        tree = ProcessTree(command, environment)
+        tree = ProcessTree(command, environment, descriptors)
         try:
             return _supervise(tree, holder)
         except KvorumError:  # the lock is lost

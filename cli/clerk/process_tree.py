@@ -19,9 +19,13 @@ class ProcessTree:
     an embedded node may be serving other clients.
     """
 
-    def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
+    def __init__(
+        self, command: Sequence[str], environment: Mapping[str, str], descriptors: Sequence[int]
+    ) -> None:
         self._unrelated = set(descendants(os.getpid()))
-        self._command = subprocess.Popen(command, env=environment)  # noqa: S603 - the user's own
+        self._command = subprocess.Popen(  # noqa: S603 - the user's own command
+            command, env=environment, pass_fds=descriptors
+        )
         self._members = [self._command.pid]
 
     def wait_for_command(self, seconds: float) -> int | None:

@@ -25,6 +25,7 @@ from ...client import (
 from ...client.target import TIMEOUT_S
 from ...config import LAUNCHER_RECORD, ConfigError, find_config, load, seconds
 from ...kv.clerk.op.admin import list_regions
+from ...platforms.descriptors import inheritable_descriptors
 from ..commands import CommandError
 from ..files import config_option, data_option
 from ..options import ConnectionOptions, connection_options
@@ -66,6 +67,8 @@ class CliSession(NamedTuple):
         branch: Inside a transaction, the list to which commands add their operations instead of
             running them.
         arguments: The options with which another command reaches the same cluster and space.
+        descriptors: The file descriptors that `clerk` has inherited, and passes on to the user's
+            programs along with the standard streams.
     """
 
     connection: Clerk
@@ -74,6 +77,7 @@ class CliSession(NamedTuple):
     is_nested: bool = False
     branch: list[Operation] | None = None
     arguments: tuple[str, ...] = ()
+    descriptors: tuple[int, ...] = ()
 
     @property
     def clerk(self) -> Clerk:
@@ -216,10 +220,11 @@ def _open_session(
         return
     if "endpoints" in explicit and not options.endpoints:
         raise ConfigError("--endpoints is empty: pass at least one host:port")
+    descriptors = inheritable_descriptors()  # before a C library can open one of its own
     with ExitStack() as stack:
         target = options.target(lambda: _local_target(config, data, stack))
         clerk = stack.enter_context(Clerk(target, timeout=seconds("--timeout", timeout)))
-        yield CliSession(clerk, timeout)
+        yield CliSession(clerk, timeout, descriptors=descriptors)
 
 
 def _local_target(config: Path | None, data: Path | None, stack: ExitStack) -> Target:

@@ -5,7 +5,7 @@ import select
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import click
@@ -95,7 +95,7 @@ def watch(  # noqa: PLR0913
                 _print_progress(event.revision, as_json=session.as_json)
             elif command is None:
                 _print_event(event, as_json=session.as_json, previous=options["previous"])
-            elif code := _run_command(command, event):
+            elif code := _run_command(command, event, session.descriptors):
                 option = f"--cursor {resume_at}" if resume_at else f"--rev {event.revision}"
                 raise CommandError(
                     f"the command exited with code {code} at revision {event.revision};"
@@ -133,7 +133,8 @@ def _until_pipe_closes(events: Watch, *, with_cursors: bool) -> Iterator[tuple[E
     "" unless `with_cursors` is set.
     """
     output = select.poll()
-    output.register(sys.stdout, select.POLLOUT)  # macOS reports nothing for an empty mask
+    if sys.stdout:  # --exec also works with `>&-`
+        output.register(sys.stdout, select.POLLOUT)  # macOS reports nothing for an empty mask
     while True:
         cursor = events.cursor if with_cursors else ""
         if event := events.poll(PIPE_CHECK_S):
@@ -173,7 +174,7 @@ def _previous_value(event: Event) -> bytes | None:
     return event.previous.value if event.previous else None
 
 
-def _run_command(command: str, event: Event) -> int:
+def _run_command(command: str, event: Event, descriptors: Sequence[int]) -> int:
     variables = {
         b"KVORUM_EVENT": b"delete" if event.is_delete else b"put",
         b"KVORUM_REVISION": b"%d" % event.revision,
@@ -187,5 +188,9 @@ def _run_command(command: str, event: Event) -> int:
         if data is not None and b"\0" not in data and len(data) <= VARIABLE_BYTES_MAX
     }
     return subprocess.run(  # noqa: S603 - the user's own command
-        ["/bin/sh", "-c", command], env=environment, input=event.value or b"", check=False
+        ["/bin/sh", "-c", command],
+        env=environment,
+        input=event.value or b"",
+        pass_fds=descriptors,
+        check=False,
     ).returncode
