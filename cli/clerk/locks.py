@@ -13,10 +13,9 @@ from ...client import KvorumError, LockTimeout
 from ...client.recipes._sync.lock import Lock
 from ...platforms.clocks import wait_until
 from ...platforms.processes import adopting_orphans
-from ...platforms.signals import Terminated, raise_terminated
 from ..commands import Command, CommandError
 from ..output import ExitCode
-from ..termination import on_termination
+from ..termination import merging_repeated_signals
 from .output import Result, json_field
 from .process_tree import ProcessTree
 from .session import BYTES, CliSession, pass_session
@@ -61,9 +60,10 @@ def lock(
 ) -> None:
     """Acquire a lock, and hold it while a command runs.
 
-    COMMAND gets the fencing token in KVORUM_LOCK_TOKEN. If clerk is interrupted, only COMMAND
-    receives SIGTERM. Once COMMAND has exited after that or after a failure, the programs that it
-    has left get two seconds, and then SIGTERM. A lost lock or a second signal stops them all.
+    COMMAND gets the fencing token in KVORUM_LOCK_TOKEN. If clerk is interrupted, COMMAND gets two
+    seconds to exit, and then SIGTERM. Once it has exited after that or after a failure, the same
+    applies to the programs that it has left. A lost lock, or a second Ctrl-C or SIGTERM, stops them
+    all at once.
 
     Put -- before a COMMAND that has options. Without COMMAND, clerk prints the token and holds the
     lock until Ctrl-C or SIGTERM.
@@ -121,7 +121,7 @@ def elect(
 @contextmanager
 def _hold(holder: Lock, timeout_message: str) -> Iterator[None]:
     """Hold a lock during the `with` body, and release it on exit, even on Ctrl-C or SIGTERM."""
-    with on_termination(raise_terminated):
+    with merging_repeated_signals():
         try:
             holder.acquire()
         except LockTimeout:
@@ -174,10 +174,9 @@ def _supervise(tree: ProcessTree, holder: Lock) -> int:
             holder.check()
         if code:
             _stop_remaining(tree, holder)
-    except KeyboardInterrupt as interrupt:
-        if not isinstance(interrupt, Terminated):
-            # Ctrl-C has reached the command too, and SIGTERM would interrupt its cleanup.
-            _wait_while(tree.is_command_running, holder, GRACE_S)
+    except KeyboardInterrupt:
+        # Ctrl-C, `timeout` and systemd signal the command too, and SIGTERM would abort its cleanup.
+        _wait_while(tree.is_command_running, holder, GRACE_S)
         tree.terminate_command()
         _wait_while(tree.is_command_running, holder)
         _stop_remaining(tree, holder)

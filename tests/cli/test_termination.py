@@ -2,21 +2,20 @@
 
 import re
 import signal
+from unittest.mock import Mock
 
 import click
 import pytest
 
-from kvorum.cli.termination import if_interrupted
+from kvorum.cli.termination import if_interrupted, merging_repeated_signals
+from kvorum.platforms.signals import Terminated
 from tests import ROOT
 from tests.rules.packages import files
 
 
+@pytest.mark.usefixtures("default_signals")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_an_interrupted_command_says_how_to_go_on(number, capsys, request):
-    # The tests may have been started with this signal ignored, as by `nohup` or a shell's `&`.
-    default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
-    previous = signal.signal(number, default)
-    request.addfinalizer(lambda: signal.signal(number, previous))
+def test_an_interrupted_command_says_how_to_go_on(number, capsys):
     context = click.Context(click.Command("kvorum"), info_name="kvorum")
 
     with context, pytest.raises(KeyboardInterrupt), if_interrupted("repeat it"):
@@ -32,6 +31,49 @@ def test_sighup_stays_ignored_under_nohup():
             assert signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     finally:
         signal.signal(signal.SIGHUP, previous)
+
+
+def raised_by(number: int) -> type[KeyboardInterrupt] | None:
+    try:
+        signal.raise_signal(number)
+    except KeyboardInterrupt as interrupt:
+        return type(interrupt)
+    return None
+
+
+@pytest.mark.usefixtures("default_signals")
+@pytest.mark.parametrize(
+    "timeline",
+    [
+        pytest.param([(0, signal.SIGHUP, Terminated), (0, signal.SIGTERM, None)], id="systemd"),
+        pytest.param(
+            [(0, signal.SIGHUP, Terminated), (60, signal.SIGHUP, None)], id="closed terminal"
+        ),
+        pytest.param(
+            [
+                (0, signal.SIGINT, KeyboardInterrupt),
+                (1, signal.SIGTERM, Terminated),
+                (1.1, signal.SIGTERM, None),
+            ],
+            id="timeout after ctrl-c",
+        ),
+    ],
+)
+def test_each_request_to_stop_raises_once(monkeypatch, timeline):
+    clock = Mock()
+    monkeypatch.setattr("kvorum.cli.termination.time", clock)
+    with merging_repeated_signals():
+        for seconds, number, expected in timeline:
+            clock.monotonic.return_value = seconds
+            assert raised_by(number) is expected
+
+
+@pytest.mark.usefixtures("default_signals")
+@pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGINT])
+def test_merging_signals_leaves_an_ignored_one_ignored(number):
+    signal.signal(number, signal.SIG_IGN)
+    with merging_repeated_signals():
+        assert raised_by(number) is None
 
 
 def test_no_command_chooses_its_own_termination_signals():

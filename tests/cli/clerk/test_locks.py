@@ -12,9 +12,10 @@ import pytest
 from kvorum import Election
 from kvorum.cli.clerk.locks import GRACE_S
 from kvorum.cli.output import ExitCode
+from kvorum.cli.termination import REPEAT_S
 from tests import ROOT
 from tests.support.needs import needs_proc, needs_program
-from tests.support.waiting import stays, until
+from tests.support.waiting import pause, stays, until
 
 
 def test_lock_runs_a_command_and_passes_on_its_exit_code(run, clerk):
@@ -137,6 +138,41 @@ def test_a_command_keeps_its_programs_while_it_stops(cluster, clerk, ending, cod
         with pytest.raises(ProcessLookupError):
             os.kill(program, 0)
         assert holder.stdout.read() == output
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("default_signals")
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
+def test_a_command_cleans_up_undisturbed_after_a_signal_to_the_group(cluster, clerk, number):
+    script = """trap 'echo stopping; trap - TERM; read -r _; echo stopped; exit' HUP INT TERM
+        echo working; while :; do sleep 0.1; done"""
+    with start_holder(cluster, "group", script) as holder:
+        assert holder.stdin and holder.stdout
+        assert holder.stdout.readline() == b"working\n"
+        holder.send_signal(number)  # `timeout` signals its child first
+        pause(REPEAT_S / 10)  # so that the kernel does not merge the two
+        os.killpg(holder.pid, number)
+        assert holder.stdout.readline() == b"stopping\n"
+        stays(clerk.lock("group").locked, seconds=GRACE_S / 4)
+
+        holder.stdin.close()
+
+        assert holder.stdout.read() == b"stopped\n"
+        assert holder.wait(30) == ExitCode.INTERRUPTED
+    assert not clerk.lock("group").locked()
+
+
+@pytest.mark.slow
+def test_a_second_signal_does_not_wait_for_the_command(cluster):
+    with start_holder(cluster, "impatient", 'exec "$@"') as holder:
+        assert holder.stdout and holder.stdout.readline()
+        holder.terminate()
+        pause(GRACE_S / 2)
+
+        holder.terminate()
+
+        assert holder.stdout.read() == b""  # it was killed before its SIGTERM was due
+        assert holder.wait(30) == ExitCode.INTERRUPTED
 
 
 JOB = """#!/bin/sh
