@@ -4,10 +4,10 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from types import FrameType
 
-from ..platforms.signals import Terminated, raise_terminated, termination_signals
+from ..platforms.signals import Terminated, raise_terminated, stop_signals, termination_signals
 from .output import warn
 
 REPEAT_S = 0.25
@@ -39,10 +39,32 @@ def merging_repeated_signals() -> AbstractContextManager[None]:
         raised_at = now
         raise KeyboardInterrupt if number == signal.SIGINT else Terminated
 
-    numbers = termination_signals()
-    if signal.getsignal(signal.SIGINT) is signal.default_int_handler:  # `&` may have ignored it
-        numbers.append(signal.SIGINT)
-    return _handling(numbers, interrupt)
+    return _handling(_interrupting_signals(), interrupt)
+
+
+@contextmanager
+def postponing_signals() -> Iterator[Callable[[], None]]:
+    """Hold back Ctrl-C and termination until the block ends, or calls the function that it gets.
+
+    Unlike a signal mask, this does not affect the programs that the block starts.
+    """
+    received: list[int] = []
+
+    def deliver() -> None:
+        if received:
+            signal.raise_signal(received[0])
+
+    with ExitStack() as stack:
+        stack.callback(deliver)
+        stack.enter_context(
+            _handling(_interrupting_signals(), lambda number, _: received.append(number))
+        )
+        yield stack.close
+
+
+def _interrupting_signals() -> list[signal.Signals]:
+    is_ctrl_c_ignored = signal.getsignal(signal.SIGINT) is signal.SIG_IGN  # as after a script's `&`
+    return termination_signals() if is_ctrl_c_ignored else stop_signals()
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from ...platforms.clocks import wait_until
 from ...platforms.processes import adopting_orphans
 from ..commands import Command, CommandError
 from ..output import ExitCode
-from ..termination import merging_repeated_signals
+from ..termination import merging_repeated_signals, postponing_signals
 from .output import Result, json_field
 from .process_tree import ProcessTree
 from .session import BYTES, CliSession, pass_session
@@ -149,10 +149,11 @@ def _run_while_held(holder: Lock, command: Sequence[str], descriptors: Sequence[
         LeaseExpired: The lock was lost, so the command was terminated.
     """
     environment = os.environ | {"KVORUM_LOCK_TOKEN": str(holder.token)}
-    with adopting_orphans():
+    # An interrupt during the start would release the lock, and leave the command running.
+    with adopting_orphans(), postponing_signals() as resume_signals:
         tree = ProcessTree(command, environment, descriptors)
         try:
-            return _supervise(tree, holder)
+            return _supervise(tree, holder, resume_signals)
         except KvorumError:  # the lock is lost
             try:
                 tree.send_signal(signal.SIGTERM)
@@ -165,9 +166,10 @@ def _run_while_held(holder: Lock, command: Sequence[str], descriptors: Sequence[
             raise
 
 
-def _supervise(tree: ProcessTree, holder: Lock) -> int:
+def _supervise(tree: ProcessTree, holder: Lock, resume_signals: Callable[[], None]) -> int:
     """Return the command's exit code. After a failure or a signal, let its processes end first."""
     try:
+        resume_signals()
         code = None
         while code is None:
             code = tree.wait_for_command(CHECK_S)

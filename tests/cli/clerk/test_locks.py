@@ -11,6 +11,7 @@ import pytest
 
 from kvorum import Election
 from kvorum.cli.clerk.locks import GRACE_S
+from kvorum.cli.clerk.process_tree import ProcessTree
 from kvorum.cli.output import ExitCode
 from kvorum.cli.termination import REPEAT_S
 from tests import ROOT
@@ -173,6 +174,21 @@ def test_a_second_signal_does_not_wait_for_the_command(cluster):
 
         assert holder.stdout.read() == b""  # it was killed before its SIGTERM was due
         assert holder.wait(30) == ExitCode.INTERRUPTED
+
+
+def test_a_signal_during_the_start_does_not_leave_the_command_running(run, monkeypatch):
+    started = []
+
+    def start_and_signal(command, environment, descriptors) -> ProcessTree:
+        started.append(ProcessTree(command, environment, descriptors))
+        signal.raise_signal(signal.SIGTERM)
+        return started[0]
+
+    monkeypatch.setattr("kvorum.cli.clerk.locks.ProcessTree", start_and_signal)
+    monkeypatch.setattr("kvorum.cli.clerk.locks.GRACE_S", 0)
+
+    assert run("lock", "starting", "sleep", "60")[0] == ExitCode.INTERRUPTED
+    assert started[0].wait_for_command(0) == -signal.SIGTERM
 
 
 JOB = """#!/bin/sh
