@@ -6,13 +6,16 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import wraps
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import click
+from click.core import ParameterSource
 
+from ..config import EMBEDDED_CONFIG, ConfigError
 from ..platforms.files import partial_file, sync, sync_directory
 
 STANDARD_STREAM = Path("-")
@@ -20,22 +23,48 @@ STANDARD_STREAM = Path("-")
 FILE = click.Path(path_type=Path, allow_dash=True, readable=False)
 """The click type of a file argument. Click does not check that the file exists or is readable."""
 
-config_option = click.option(
-    "--config",
-    type=FILE,
-    metavar="FILE",
-    envvar="KVORUM_CONFIG",
-    show_envvar=True,
-    help="The config file. Default: ./config.yaml if it is Kvorum's.",
-)
-data_option = click.option(
-    "--data",
-    type=click.Path(path_type=Path, readable=False),
-    metavar="DIR",
-    envvar="KVORUM_DATA",
-    show_envvar=True,
-    help="The directory for data and logs. Default: from the config, or ./data.",
-)
+
+def config_and_data_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --config and --data to a command, which receives them as `config` and `data`."""
+
+    @click.option(
+        "--config",
+        type=FILE,
+        metavar="FILE",
+        envvar="KVORUM_CONFIG",
+        show_envvar=True,
+        help="The config file. Default: ./config.yaml if it is Kvorum's.",
+    )
+    @click.option(
+        "--data",
+        type=click.Path(path_type=Path, readable=False),
+        metavar="DIR",
+        envvar="KVORUM_DATA",
+        show_envvar=True,
+        help="The directory for data and logs. Default: from the config, or ./data.",
+    )
+    @wraps(command)
+    def wrapper(**kwargs: Any) -> None:  # noqa: ANN401 - the command's own parameters
+        ctx = click.get_current_context()
+        if ctx.obj is None:  # a line of a REPL or a transaction refuses --config with other advice
+            _refuse_ignored_config(ctx)
+        command(**kwargs)
+
+    return wrapper
+
+
+def _refuse_ignored_config(ctx: click.Context) -> None:
+    """Keep a command that is meant for the cluster in --config away from an embedded node."""
+    config, data = ctx.params["config"], ctx.params["data"]
+    if (
+        ctx.get_parameter_source("config") is ParameterSource.COMMANDLINE
+        and ctx.get_parameter_source("data") is ParameterSource.ENVIRONMENT
+        and os.path.lexists(data / EMBEDDED_CONFIG)
+    ):
+        raise ConfigError(
+            f"KVORUM_DATA selects the embedded node in {data}, to which --config does not apply:"
+            f" unset KVORUM_DATA to use {config}, or omit --config to use that node"
+        )
 
 
 def refuse_empty_path(_ctx: click.Context, _param: click.Parameter, text: str | None) -> str | None:

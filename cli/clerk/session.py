@@ -27,7 +27,7 @@ from ...config import LAUNCHER_RECORD, ConfigError, find_config, load, seconds
 from ...kv.clerk.op.admin import list_regions
 from ...platforms.descriptors import inheritable_descriptors
 from ..commands import CommandError
-from ..files import config_option, data_option
+from ..files import config_and_data_options
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, wants_json
 from .output import Result
@@ -132,8 +132,7 @@ def pass_session(command: Callable[..., None]) -> Callable[..., None]:
     """Add the shared options to a command, which receives a `CliSession` as its first argument."""
 
     @click.option("--space", type=BYTES, metavar="NAME", help="Use this space, not the default.")
-    @config_option
-    @data_option
+    @config_and_data_options
     @connection_options
     @click.option(
         "--timeout",

@@ -12,7 +12,7 @@ from ...cluster.files.data_directory import check_format
 from ...cluster.handle import ClusterHandle, Selector
 from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
 from ...net.keys import FILE as KEY_FILE
-from ..files import STANDARD_STREAM, config_option, data_option
+from ..files import STANDARD_STREAM, config_and_data_options
 from ..output import report, wants_json, warn
 
 ETCD_PORT = 2379
@@ -21,8 +21,7 @@ ETCD_PORT = 2379
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that select a cluster. The command receives them as `selector`."""
 
-    @config_option
-    @data_option
+    @config_and_data_options
     @click.option(
         "--nodes", type=int, metavar="N", help="Use N local nodes instead of the configured ones."
     )
