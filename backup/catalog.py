@@ -5,7 +5,6 @@ A run deletes only its own past, and a restore takes the backup that has all the
 """
 
 import re
-import secrets
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -32,7 +31,7 @@ PARALLEL_READS = 16
 
 _NAME = re.compile(
     r"(?P<prefix>[\w-]+)-(?P<sequence>[0-9]{6,18})-(?P<time>[0-9]{8}T[0-9]{6}Z)"
-    r"(-[0-9a-f]{8})?\.kvorum"
+    r"(?P<unique>-[0-9a-f]{8})?\.kvorum"
 )
 
 
@@ -159,7 +158,7 @@ class NewBackup:
         with self._location.stage(self._prefix) as output:
             sequence = self._last_sequence() + 1
             # Without a lock, two hosts can choose the same number in the same second.
-            unique = "" if self._location.has_lock else f"-{secrets.token_hex(4)}"
+            unique = "" if self._location.has_lock else _unique_part(header)
             self.name = f"{self._prefix}-{sequence:06}-{_timestamp(header)}{unique}{SUFFIX}"
             yield output
             try:
@@ -191,7 +190,8 @@ class NewBackup:
         if keep or keep_daily:
             damaged = (each for each in backups if each.problem and self._is_own(each))
             pruned.damaged.extend(each.problem for each in damaged)
-            for each in _expired(new, list(filter(self._is_own, past)), keep, keep_daily):
+            own = [each for each in past if self._is_own(each) and not _has_other_ending(each)]
+            for each in _expired(new, own, keep, keep_daily):
                 self._location.delete(each.name)
                 pruned.deleted.append(self._location.path_of(each.name))
         return pruned
@@ -201,7 +201,7 @@ class NewBackup:
         return max(map(_sequence_in, names), default=0)
 
     def _is_own(self, file: Listed) -> bool:
-        """Return whether `add` has named this file for this cluster, and nobody has replaced it."""
+        """Return whether a file is named like this cluster's, and nobody has replaced it."""
         match = _NAME.fullmatch(file.name)
         prefix = _prefix_of(file.header) if file.fingerprint else self._prefix
         if match is None or prefix != self._prefix:
@@ -240,6 +240,16 @@ def _expired(new: Listed, past: list[Listed], keep: int, keep_daily: int) -> lis
 def _sequence_in(name: str) -> int:
     match = _NAME.fullmatch(name)
     return int(match["sequence"]) if match else 0  # a user has named the file
+
+
+def _has_other_ending(file: Listed) -> bool:
+    """Return whether a name ends in something that only looks like a unique part, as a date can."""
+    match = _NAME.fullmatch(file.name)
+    return match is not None and match["unique"] not in {None, _unique_part(file.header)}
+
+
+def _unique_part(header: BackupHeader) -> str:
+    return f"-{header.id & 0xFFFF_FFFF:08x}"
 
 
 def _prefix_of(header: BackupHeader) -> str:

@@ -8,7 +8,7 @@ from kvorum.backup.catalog import NewBackup, choose_newest, latest_of_each_branc
 from kvorum.backup.directory import Directory
 from kvorum.backup.file import BackupBlock, BackupError, BackupWriter, ShardingSummary
 from kvorum.messages.backup_list import LATEST_MAX, with_backup
-from tests.backup.files import Cluster, names_in
+from tests.backup.files import Cluster, names_in, write
 
 
 def test_the_newest_backups_are_kept_although_the_clock_jumps_back(cluster, tmp_path):
@@ -40,6 +40,46 @@ def test_only_intact_backups_of_the_same_cluster_are_counted_or_deleted(cluster,
     assert deleted == [str(oldest)]
     assert set(tmp_path.iterdir()) == before - {oldest}
     assert truncated.name in reason
+
+
+def add_as_in_a_bucket(cluster, directory):
+    location = Directory(directory)
+    location.has_lock = False
+    return directory / write(location, cluster.cut()).name
+
+
+@pytest.mark.parametrize("ending", ["-20270104", "-04012027", "-2027-01-04", "-20270104T030000Z"])
+def test_a_backup_with_a_date_appended_is_neither_counted_nor_deleted(cluster, tmp_path, ending):
+    oldest, counted, *files = (tmp_path / cluster.add(tmp_path).name for _ in range(3))
+    for file in *files, add_as_in_a_bucket(cluster, tmp_path):
+        file.rename(file.with_stem(file.stem + ending))
+
+    assert cluster.add(tmp_path).prune(2) == ([str(oldest)], [], [])
+    assert counted.exists()
+
+
+def test_a_buckets_backups_are_pruned_after_being_copied_to_a_directory(cluster, tmp_path):
+    intact, unreadable = (add_as_in_a_bucket(cluster, tmp_path) for _ in range(2))
+    unreadable.write_bytes(b"garbage")
+
+    deleted, (reason,), _ = cluster.add(tmp_path).prune(1)
+
+    assert deleted == [str(intact)]
+    assert unreadable.name in reason
+
+
+def test_a_backup_with_a_random_unique_part_is_chosen_but_never_deleted(cluster, tmp_path):
+    cluster.add(tmp_path)
+    file = tmp_path / cluster.add(tmp_path).name
+    file = file.rename(file.with_stem(file.stem + "-5f82f0c4"))
+
+    newest = choose_newest(list_backups(Directory(tmp_path)))
+    new = cluster.add(tmp_path)
+    new.prune(1)
+
+    assert newest and newest.name == file.name
+    assert "-000003-" in new.name
+    assert names_in(tmp_path) == {file.name, new.name}
 
 
 @pytest.mark.parametrize("fate", ["emptied", "copied", "restored from another cluster"])
