@@ -12,7 +12,6 @@ from kvorum import Clerk, OutcomeUnknown
 from kvorum.cli.clerk.main import main, root
 from kvorum.cli.commands import Command
 from kvorum.cli.output import ExitCode
-from kvorum.messages.access import USERS
 from kvorum.messages.meta import CORRUPT, NOSPACE
 from tests.cli.command_tree import leaf_commands
 
@@ -28,7 +27,6 @@ def bob(clerk):
         bob.admin.disable_auth()
     clerk.admin.delete_user("bob")
     clerk.admin.delete_role("root")
-    clerk.drop_space(USERS)
 
 
 @pytest.mark.parametrize("words", list(leaf_commands(root)), ids=" ".join)
