@@ -31,7 +31,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The voters {{ $labels.pair }} of {{ $labels.job }} cannot reach each other."
-          action: "`kvorum status` names them. Open the peer ports between them, and do not stop another node until then."
+          action: "`kvorum status` names the cause: usually closed peer ports, or an outdated data directory. Do not stop another node until it is fixed."
 
       - alert: KvorumQuorumAtRisk
         # No node is ready during a restore, which has its own alert.
