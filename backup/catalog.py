@@ -243,7 +243,7 @@ def _sequence_in(name: str) -> int:
 
 
 def _has_other_ending(file: Listed) -> bool:
-    """Return whether a name ends in something that only looks like a unique part, as a date can."""
+    """Return whether a name ends in eight digits that are not the backup's ID, such as a date."""
     match = _NAME.fullmatch(file.name)
     return match is not None and match["unique"] not in {None, _unique_part(file.header)}
 

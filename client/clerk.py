@@ -1115,7 +1115,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
         Raises:
             ValueError: The name is empty or longer than 64 bytes.
-            OutcomeUnknown: The cluster may have accepted the drop, but has not confirmed its end.
+            OutcomeUnknown: The drop may have begun, but was not confirmed as finished.
         """
         return await perform(self, drop_space(name, timeout))
 

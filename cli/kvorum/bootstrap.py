@@ -176,7 +176,7 @@ def _create_and_restore(
     ):
         record = clerk.call(backup_record())
         if record.is_restoring:
-            # Until the restore has begun, a client without a login can run one of its own.
+            # Before the restore begins, an anonymous client can pose as one and add users.
             users = UsersReport(names_other_users=True)
             restore_all(clerk, reader, users, UNFINISHED, started)
         elif record.has_restored(reader.fingerprint):

@@ -1105,7 +1105,7 @@ class Clerk(BaseClerk[Transport, V]):
 
         Raises:
             ValueError: The name is empty or longer than 64 bytes.
-            OutcomeUnknown: The cluster may have accepted the drop, but has not confirmed its end.
+            OutcomeUnknown: The drop may have begun, but was not confirmed as finished.
         """
         return perform(self, drop_space(name, timeout))
 

@@ -8,7 +8,7 @@ from apscheduler.job import Job
 from apscheduler.util import iscoroutinefunction_partial
 
 EVENT_LOOP_EXECUTORS = {"AsyncIOExecutor", "TornadoExecutor"}
-"""They run all but coroutine functions in a pool. Importing the second would require Tornado."""
+"""These use a pool except for coroutines. They are matched by name, as Tornado may be absent."""
 
 
 def needs_pool(job: Job, executor: BaseExecutor) -> bool:

@@ -63,8 +63,9 @@ class AsyncJob(ProcessLocal, Generic[V]):
         """Whether this attempt has ended, or another worker may have claimed the job.
 
         Once this has reported a loss, the attempt ends as lost, whether the handler then returns,
-        raises or is cancelled. A `done`, `fail` or `requeue` that succeeds still counts, and so
-        does a worker's time limit or its stop.
+        raises or is cancelled. A `done`, `fail` or `requeue` that succeeds still counts. A
+        worker's time limit still fails the attempt, and the end of its grace period still requeues
+        the job.
         """
         return self._attempt.state() != "claimed"
 
@@ -78,7 +79,7 @@ class AsyncJob(ProcessLocal, Generic[V]):
 
     @property
     def fence(self) -> Compare:
-        """A transaction condition that holds only during this attempt.
+        """A transaction condition that fails before another attempt of this job can begin.
 
         Add it to the `when` list of a transaction, which may use any space.
         """

@@ -70,7 +70,7 @@ class AsyncRun(LeaseHolder[AsyncLease]):
 
     @property
     def fence(self) -> Compare:
-        """A transaction condition that holds only while this attempt has its claim.
+        """A transaction condition that fails before another attempt can take over this run.
 
         Add it to the `when` list of a transaction, which may use any space.
         """

@@ -39,8 +39,8 @@ def _is_harmless(operation: Operation) -> bool:
 def needs_login(system: Machine, session: int, operations: tuple[Operation, ...]) -> bool:
     """Return whether a restore allows these writes only to an administrator who has logged in.
 
-    A client logs in only when a node demands it, which none otherwise does while authentication is
-    disabled. The rule itself is enforced when a write is applied, by `check_users_open`.
+    Clients log in only on demand, so the node must demand it even while authentication is disabled.
+    The rule itself is enforced when a write is applied, by `check_users_open`.
     """
     record = system.catalog.backups
     if not (record.is_restoring and record.keeps_out(session)):

@@ -53,7 +53,7 @@ class AuthService:
     ) -> pb.AuthenticateResponse:
         """Exchange a user name and password for a token."""
         if not await self._is_enabled():
-            # A restore may be yet to enable it.
+            # An unfinished restore may still enable authentication.
             record = await self._callers.privileged_clerk.call(backup_record())
             raise failed(errors.IMPORTING if record.is_restoring else errors.AUTH_NOT_ENABLED)
         token = await self._callers.authenticate(request.name, request.password)

@@ -188,14 +188,15 @@ class CatalogEditor:
         """Add a sharded keyspace with one region, which has no replicas yet.
 
         It starts at the catalog's `next_revision`, above all that clients may remember of an
-        earlier space with its name. If it has a minimum, it starts exactly there instead, unless
-        any region has ever been removed from the cluster.
+        earlier space with its name. A minimum replaces that revision if no region has ever been
+        removed from the cluster. Otherwise, the higher of the two applies.
 
         Args:
             space: The space's name and options.
             revision_min: The minimum that a restore asks for, or 0.
-            restore_revision: That of the last restore or recovery. It is a minimum too, because
-                clients may remember a space from before then.
+            restore_revision: That of the last restore or recovery, because clients may remember a
+                space from before then. It raises `revision_min`. Without that, it is the minimum
+                only while it exceeds `cluster_revision`.
             cluster_revision: The revision of the unsharded spaces, one of which may have had this
                 name. Only a space that is being restored can start at or below it.
         """
