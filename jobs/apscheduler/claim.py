@@ -49,6 +49,7 @@ class ClaimRequest:
     Its requests have no timeout, so that their outcome becomes known even after an outage.
 
     Attributes:
+        key: The key of the job's record.
         future: The outcome of the latest request, which is the claim or its extension.
         needs_pool: Whether the job will be submitted to a thread or process pool.
     """
@@ -57,6 +58,7 @@ class ClaimRequest:
         self, db: Clerk[bytes], entry: Entry, job: Job, now: datetime, *, needs_pool: bool
     ) -> None:
         self.job = job
+        self.key = entry.key
         self.needs_pool = needs_pool
         self._db = db
         self._entry = entry
@@ -69,6 +71,10 @@ class ClaimRequest:
         advance = op.put(entry.key, self._values[0], ttl=record.ttl)
         self.future = db.submit(op.txn([unchanged], [advance], timeout=math.inf))
         entry.postpone()
+
+    @property
+    def is_extended(self) -> bool:
+        return self._extended is not None
 
     def extend(self, now: datetime) -> bool:
         """If the completed request has won, also claim the firings that have become due since.
@@ -84,7 +90,7 @@ class ClaimRequest:
             return False
         if self._firings.following is None or self._firings.following > now:
             return False
-        key = self._entry.key
+        key = self.key
         try:
             extended = ClaimedFirings(self.job, now, won=self._firings)
             record = self._record(extended)
@@ -110,7 +116,7 @@ class ClaimRequest:
 
     def undo(self) -> list[op.Request[op.TxnResult]]:
         """Return the requests that give the firings back, if this claim has won them."""
-        key, previous = self._entry.key, self._entry.record.encode()
+        key, previous = self.key, self._entry.record.encode()
         self._entry.postpone(self._sent_at.timestamp())
         return [
             op.txn([op.value(key) == value], [op.put(key, previous)], timeout=math.inf)
@@ -141,7 +147,7 @@ class ClaimRequest:
         result = self.future.result()
         if result.succeeded:
             return self._extended
-        last_run = Record.decode(self._entry.key, result.results[0]).last_run
+        last_run = Record.decode(self.key, result.results[0]).last_run
         if self.job.coalesce and last_run and last_run > self._firings.times[-1]:
             return None  # another process has claimed a later firing, which stands for this one
         return self._firings

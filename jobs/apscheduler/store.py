@@ -81,12 +81,12 @@ class KvorumJobStore(BaseJobStore):
         """Claim due firings and return their jobs, which the caller must run."""
         now = now.astimezone(UTC)  # local times compare incorrectly in a repeated hour
         with self._claims_lock:
-            if not self._claims:
+            if not self._unextended_claims():
                 self._follow_clock(now)
                 due = [entry for entry in self._entries() if entry.claim_at <= now.timestamp()]
                 for entry in heapq.nsmallest(CLAIMS_MAX, due, key=lambda entry: entry.claim_at):
                     self._claim(entry, now)
-                wait([claim.future for claim in self._claims], CLAIM_WAIT_S)
+                wait([claim.future for claim in self._unextended_claims()], CLAIM_WAIT_S)
             if are_pools_closed():  # the exit may have begun during a claim
                 self._give_back([claim for claim in self._claims if claim.needs_pool])
             done = self._take_completed_claims(now)
@@ -96,7 +96,7 @@ class KvorumJobStore(BaseJobStore):
 
     def get_next_run_time(self) -> datetime | None:
         self._finished.clear()  # the scheduler asks once it has submitted the due jobs
-        if self._claims:
+        if self._unextended_claims():
             return None
         earliest = min((entry.claim_at for entry in self._entries()), default=math.inf)
         return datetime.fromtimestamp(min(earliest, time.time() + SLEEP_S_MAX), UTC)
@@ -204,6 +204,13 @@ class KvorumJobStore(BaseJobStore):
             self._claims.append(claim)
             claim.future.add_done_callback(self._wake)
 
+    def _unextended_claims(self) -> list[ClaimRequest]:
+        """Return the claims that must finish before new ones begin.
+
+        Waiting for extensions too would let a job with a short interval delay all the others.
+        """
+        return [claim for claim in self._claims if not claim.is_extended]
+
     def _take_completed_claims(self, now: datetime) -> list[ClaimRequest]:
         """Remove and return the claims that have their outcome and need no extension."""
         completed = []
@@ -300,7 +307,10 @@ class KvorumJobStore(BaseJobStore):
         return [(key, record) for key, record in records if record.job]
 
     def _entries(self) -> list[Entry]:
-        return self._timetable.entries() if self._timetable else []
+        """Return the entries of the jobs that this process is not claiming."""
+        entries = self._timetable.entries() if self._timetable else []
+        claimed = {claim.key for claim in self._claims}
+        return [entry for entry in entries if entry.key not in claimed]
 
     def _load(self, record: Record) -> StoredJob:
         return StoredJob(record, self._scheduler, self._alias)

@@ -281,6 +281,20 @@ def test_a_late_claim_is_extended_only_once(start, node, coalesce):
     assert claim(start(paused=True), times[3])._get_run_times(times[3]) == times[3:]
 
 
+def test_an_extension_does_not_hold_back_other_jobs(start, node, monkeypatch):
+    scheduler = start(paused=True)
+    times = win_slowly(node, scheduler)
+    scheduler.add_job(work, id="other", next_run_time=times[3])
+    until(lambda: len(scheduler.store._timetable.entries()) == 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(Clerk, "submit", Mock(return_value=Future()))
+        assert scheduler.store.get_due_jobs(times[2]) == []
+
+    assert scheduler.store.get_next_run_time() is not None
+    assert claim(scheduler, times[3]).id == "other"
+    assert [request.job.id for request in scheduler.store._claims] == ["job"]
+
+
 def test_the_backlog_of_an_outage_runs_as_one_instance(start, node, events):
     scheduler = start(paused=True)
     first = in_hours(0)
