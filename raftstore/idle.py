@@ -73,6 +73,12 @@ class IdleRegions:
             self._suspended.pop(peer.region, None)
             self._lists = None
 
+    def wake_if_unsettled(self, peer: Peer) -> None:
+        """Resume an idle leader that must hand over, because its preferred leader has recovered."""
+        is_idle_leader = peer.region not in self.awake and peer.raft.role is LEADER
+        if is_idle_leader and not peer.is_settled(self._heard_at):
+            self.wake(peer)
+
     def due(self, ticks: int) -> dict[int, Peer]:
         """Return the replicas whose Raft clock must advance at tick number `ticks`, by region ID.
 

@@ -325,6 +325,7 @@ class Store:
         for peer, delays in zip(peers, all_delays, strict=True):
             worse_leaders = monitor.slower_nodes(delays) | monitor.ranking.worse_leaders(peer.raft)
             peer.set_delays(delays, worse_leaders)
+            self._idle.wake_if_unsettled(peer)
         system = self.system.raft.delays
         commit_ticks = system.round_trip + max(system.own_write, system.quorum_write)
         ticks = min(commit_ticks, self._config.delay_ticks_max)

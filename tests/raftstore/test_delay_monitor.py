@@ -347,6 +347,18 @@ def test_a_leader_with_a_full_disk_hands_over_until_it_has_space():
     assert cluster.leader(REGION) == preferred
 
 
+def test_an_idle_region_returns_to_its_preferred_leader_once_that_has_space():
+    cluster, preferred = with_region()
+    cluster.stores[preferred].on_local([DiskSpace(has_space=False)])
+    cluster.run(10 * SECOND)
+    assert cluster.leader(REGION) not in {0, preferred}
+
+    cluster.stores[preferred].on_local([DiskSpace(has_space=True)])
+    cluster.run(5 * SECOND)
+
+    assert cluster.leader(REGION) == preferred
+
+
 def test_a_leader_that_is_cut_off_from_the_system_region_hands_over():
     cluster, preferred = with_region()
 
