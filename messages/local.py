@@ -3,7 +3,8 @@
 Every message that concerns one region has the region's ID as its first field.
 
     KVServer -> Raft         Propose, ReadIndexRequest, LogStatusRequest, Applied, StateSaved,
-                             TransferLeadership, DesiredMembers, StartPeer, StopPeer, DesiredPeers
+                             TransferLeadership, DesiredMembers, StartPeer, StopPeer, DesiredPeers,
+                             StateFull
     Raft -> KVServer         Proposed, ProposalRefused, Committed, ReadIndexResponse, RoleChanged,
                              LogStatus, DiskSpace, Slowness, PeerStopped, SnapshotProgress
     Raft -> LogWriter        WriteLog
@@ -278,6 +279,13 @@ class DiskSpace(NamedTuple):
     is_tight: bool = False  # there is space, but none to keep old entries for lagging followers
 
 
+class StateFull(NamedTuple):
+    """A region refuses new data, because this node's disk lacks the space for its next flush.
+
+    It is repeated for as long as that lasts, and starts long before `DiskSpace` reports a full log.
+    """
+
+
 class Slowness(NamedTuple):
     """How long slow disks, links or processors make a commit take on this node, or 0."""
 
@@ -538,6 +546,7 @@ ToRaft = (
     | StateInstalled
     | LogWritten
     | DiskSpace
+    | StateFull
     | ServerMessage
     | RaftViewRequest
     | StartPeer

@@ -24,6 +24,7 @@ from ..messages.local import (
     Propose,
     Slowness,
     StartPeer,
+    StateFull,
     StopPeer,
     ToRaft,
     ToServer,
@@ -68,6 +69,13 @@ ANNOUNCEMENT_TTL_TICKS = 4 * ANNOUNCE_TICKS
 
 ALONE_TICKS = 100
 """How long an idle leader sleeps if it has nobody to send heartbeats to."""
+
+STATE_FULL_TICKS = 1_000
+"""For how long a node ranks as full after a `StateFull` message.
+
+Near the limit, each flush frees enough space for a few more writes. A leader that ranked higher in
+those moments would never hand over, and a follower would attract the leadership only to lose it.
+"""
 
 TURN_TICKS_MAX = 200
 """The most ticks that the awake regions get in one turn together. Each gets at least one.
@@ -123,6 +131,7 @@ class Store:
         self._logs = PeerLogs()
         self._addresses = AddressBook(self.system.raft, lambda: self._ticks)
         self._space = DiskSpace(has_space=True)
+        self._state_full_until = 0  # in ticks
         self._ticks = 0
         self._turn_ticks = 0  # since the last turn
         self._sleep_ticks = 0  # how many the node was last told that it could sleep through
@@ -239,10 +248,12 @@ class Store:
         for message in messages:
             if type(message) is DiskSpace:
                 self._on_disk_space(message)
+            elif type(message) is StateFull:
+                self._state_full_until = self._ticks + STATE_FULL_TICKS
             elif type(message) is RaftViewRequest:
                 self._to_server.append(self.reporter.view(message))
             # Every other message starts with its region. A StopPeer has 0 if that is unknown.
-            elif message[0] == SYSTEM_REGION and type(message) is not StopPeer:
+            elif message[0] == SYSTEM_REGION and type(message) is not StopPeer:  # type: ignore[misc]
                 self._deliver(self.system, message)
             else:
                 self._on_region_request(message)
@@ -309,8 +320,9 @@ class Store:
         is_stalled = any(
             raft.writing and raft.write_elapsed >= timeouts.disk_stall(raft) for raft in rafts
         )
+        has_space = self._space.has_space and self._ticks >= self._state_full_until
         pings = monitor.tick(
-            self._ticks, self.servers(), has_space=self._space.has_space, is_stalled=is_stalled
+            self._ticks, self.servers(), has_space=has_space, is_stalled=is_stalled
         )
         self._pings = pings or self._pings
         self.on_local(monitor.ranking.transfers(map(_RAFT, self.peers.values())))

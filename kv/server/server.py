@@ -57,6 +57,7 @@ from ...messages.local import (
     StateDamaged,
     StateDeleted,
     StateFlushed,
+    StateFull,
     StateInstalled,
     StateSwitched,
     ToServer,
@@ -449,6 +450,8 @@ class Server:
     def tick(self, now_s: float) -> None:
         """Check the free disk space and start the flushes that are due."""
         self._flush_policy.tick(now_s, is_cold=self.disk_queue.cache_if_cold is not None)
+        if self.disk.full_states:
+            self._outbox.to_raft.append(StateFull())
         self.placement.tick(now_s)
         self._is_sharded = self.placement.is_needed
         if self._page_cache and (self._page_cache.is_cold or self._was_cold):

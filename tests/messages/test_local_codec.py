@@ -59,6 +59,7 @@ MESSAGES = [
     local.WriteLog(SYSTEM_REGION, 2, HardState(1, 2, 3), SNAPSHOT, None, 4, ()),
     local.LogWritten(SYSTEM_REGION, 1, 250_000),
     local.DiskSpace(has_space=False),
+    local.StateFull(),
     local.Slowness(1_000),
     local.SnapshotEnded(7, 3, "the peer has been removed"),
     local.SnapshotProgress(7, None),

@@ -19,6 +19,7 @@ from kvorum.messages.local import (
     ReadIndexRequest,
     ReadIndexResponse,
     StartPeer,
+    StateFull,
     StateSaved,
 )
 from kvorum.messages.peer import SYSTEM_REGION, Membership, Ping, Snapshot
@@ -26,6 +27,7 @@ from kvorum.messages.regions import peer_id
 from kvorum.raft import core
 from kvorum.raft.state.record import LEADER, NO_DELAYS
 from kvorum.raftstore.delay_monitor import PERIOD_TICKS, PERIODS
+from kvorum.raftstore.store import STATE_FULL_TICKS
 from kvorum.sim.wiring import empty_log, start_store
 
 SECOND = 100  # in ticks
@@ -347,6 +349,26 @@ def test_a_leader_with_a_full_disk_hands_over_until_it_has_space():
     assert cluster.leader(REGION) == preferred
 
 
+def refuse_data(cluster, nodes, seconds):
+    """Let time pass while these nodes lack the space for a flush, though not for their logs."""
+    for _ in range(seconds):
+        for node in nodes:
+            cluster.stores[node].on_local([StateFull()])
+        cluster.serve(SECOND, REGION)
+
+
+def test_a_leader_that_refuses_data_hands_over_until_it_accepts_data_again():
+    cluster, preferred = with_region()
+
+    refuse_data(cluster, [preferred], seconds=7)
+    term = cluster.term(REGION)
+    refuse_data(cluster, [preferred], seconds=15)
+    assert cluster.leader(REGION) not in {0, preferred} and cluster.term(REGION) == term
+
+    cluster.serve(STATE_FULL_TICKS + 5 * SECOND, REGION)
+    assert cluster.leader(REGION) == preferred
+
+
 def test_an_idle_region_returns_to_its_preferred_leader_once_that_has_space():
     cluster, preferred = with_region()
     cluster.stores[preferred].on_local([DiskSpace(has_space=False)])
@@ -357,6 +379,27 @@ def test_an_idle_region_returns_to_its_preferred_leader_once_that_has_space():
     cluster.run(5 * SECOND)
 
     assert cluster.leader(REGION) == preferred
+
+
+def test_a_leader_that_refuses_data_only_now_and_then_hands_over():
+    cluster, preferred = with_region()
+
+    for _ in range(4):
+        refuse_data(cluster, [preferred], seconds=1)
+        refuse_data(cluster, [], seconds=1)
+
+    assert cluster.leader(REGION) not in {0, preferred}
+
+
+def test_the_leaders_stay_while_full_nodes_take_turns_at_having_a_little_space():
+    cluster, _ = with_region()
+    terms = cluster.term(), cluster.term(REGION)
+
+    refuse_data(cluster, cluster.nodes, seconds=5)
+    for with_space in cluster.nodes:
+        refuse_data(cluster, set(cluster.nodes) - {with_space}, seconds=7)
+
+    assert (cluster.term(), cluster.term(REGION)) == terms
 
 
 def test_a_leader_that_is_cut_off_from_the_system_region_hands_over():

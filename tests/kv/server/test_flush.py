@@ -17,11 +17,20 @@ from kvorum.messages.local import (
     ReadChunk,
     RoleChanged,
     StateFlushed,
+    StateFull,
     StateInstalled,
     StateSaved,
     TransferLeadership,
 )
-from kvorum.messages.peer import NOOP, SYSTEM_REGION, Entry, InstallSnapshot, Membership, Snapshot
+from kvorum.messages.peer import (
+    NOOP,
+    SYSTEM_REGION,
+    Entry,
+    FullDisk,
+    InstallSnapshot,
+    Membership,
+    Snapshot,
+)
 from kvorum.sim.nodes.store import Durable, SimulatedStore, StateDisk
 from tests.kv.conftest import LEADER, fill, make_server, open_session, values_of
 
@@ -122,12 +131,12 @@ def test_a_failed_flush_is_merged_back_and_retried_later(harness):
     harness.server.on_state_writer(FlushFailed(SYSTEM_REGION))
     started_s = LIMITS.age_s_max
     harness.server.tick(started_s)
-    assert harness.turn() == ([], []), "it is not retried on every tick"
+    assert harness.turn() == ([StateFull()], []), "it is not retried on every tick"
     assert not harness.server.disk.has_space
     assert values_of(harness.store.keyspaces[0]) == {b"b": b"2"}
 
     harness.server.tick(started_s + FULL_DISK_INTERVAL_S)
-    assert harness.turn() == ([], [FlushState(SYSTEM_REGION, FlushReason.FULL)])
+    assert harness.turn() == ([StateFull()], [FlushState(SYSTEM_REGION, FlushReason.FULL)])
     harness.finish_flush()
     harness.server.tick(started_s + FULL_DISK_INTERVAL_S)
 
@@ -144,7 +153,23 @@ def test_leftover_garbage_does_not_repeat_a_failed_flush_on_every_tick(harness):
     harness.server.on_state_writer(FlushFailed(SYSTEM_REGION))
     harness.server.tick(LIMITS.age_s_max)
 
-    assert harness.turn() == ([], [])
+    assert harness.turn() == ([StateFull()], [])
+
+
+def test_raft_is_told_for_as_long_as_the_disk_has_no_space_for_a_flush(harness):
+    for has_space in False, False, True:
+        harness.disk.has_space = has_space
+        harness.server.tick(0.0)
+
+        assert harness.turn()[0] == ([] if has_space else [StateFull()])
+
+
+def test_full_followers_do_not_make_the_leader_rank_as_full(harness):
+    harness.server.on_raft(FullDisk(SYSTEM_REGION, 2, 1))
+    harness.server.tick(0.0)
+
+    assert harness.server.system.storage.is_disk_full
+    assert StateFull() not in harness.turn()[0]
 
 
 def test_leftover_garbage_starts_the_next_flush_at_once(harness):
