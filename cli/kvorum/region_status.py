@@ -48,7 +48,7 @@ def warnings(regions: RegionMap) -> Iterator[Text]:
     problems = (
         ("no quorum", lost, LOST_QUORUM_ADVICE),
         ("leader unknown", silent, f"some replicas are {SILENT}"),
-        ("no leader", electing, "if that lasts, check the network between the nodes"),
+        ("no leader", electing, "if that lasts, check the nodes' peer and client ports"),
         (f"some replicas are {SILENT}", unconfirmed, "see `kvorum region list`"),
         ("too few replicas", short, "see `kvorum region list`"),
         ("too large", _indivisible(regions), "a single shard key cannot be split"),
