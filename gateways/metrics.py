@@ -128,7 +128,7 @@ GAUGES = (
     Definition("kvorum_raft_has_leader", "1 if this node knows of a leader.", "has_leader"),
     Definition(
         "kvorum_leader_reachable",
-        "1 if the leader has answered this follower at its client address. Absent on the leader.",
+        "1 if the leader's client port accepts and answers this follower. Absent on the leader.",
         "leader_reachable",
     ),
     Definition(

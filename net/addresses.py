@@ -60,7 +60,7 @@ def is_in_use(port: int, host: str) -> bool:
 def _bind(address: str, port: int) -> socket.socket:
     with ExitStack() as on_error:
         # asyncio sets TCP_NODELAY only if `proto` is set. Without it, a response took 40 ms.
-        server = on_error.enter_context(socket.socket(_family(address), proto=socket.IPPROTO_TCP))
+        server = on_error.enter_context(socket.socket(family(address), proto=socket.IPPROTO_TCP))
         server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if address == "::":
             server.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
@@ -71,12 +71,13 @@ def _bind(address: str, port: int) -> socket.socket:
 
 def _has_route(address: str) -> bool:
     try:
-        with socket.socket(_family(address), socket.SOCK_DGRAM) as probe:
+        with socket.socket(family(address), socket.SOCK_DGRAM) as probe:
             probe.connect((address, DISCARD_PORT))  # sends nothing
     except OSError:
         return False
     return True
 
 
-def _family(address: str) -> socket.AddressFamily:
+def family(address: str) -> socket.AddressFamily:
+    """Return the socket family of a numeric address."""
     return socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -19,6 +19,7 @@ from ...client import (
 from ...host.internal_errors import InternalErrorLog
 from ...host.logging import EventLog
 from ...messages.health import NOT_REPORTED, health_of
+from ...net.port_probe import PortProbe
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
 from ..readiness import health_problem, readiness_problem, region_summary
@@ -34,7 +35,10 @@ PROMETHEUS_TEXT = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class _LeaderProbe:
-    """Asks the leader for its status, over a connection that lasts until the leader changes.
+    """Tests whether the leader answers at its client port, and accepts new connections there.
+
+    The status request uses a connection that lasts until the leader changes. Most firewalls let
+    such a connection continue after the port has been blocked, so a new one is tested as well.
 
     A clerk keeps dialling every node that it has asked, so each leader gets a clerk of its own. One
     for each scrape would not do, because over a slow link its handshake would exceed the timeout.
@@ -44,28 +48,36 @@ class _LeaderProbe:
         self._target = target
         self._endpoint: str | None = None
         self._clerk: AsyncClerk[bytes] | None = None
+        self._port = PortProbe()
 
     async def is_reachable(self, status: Status, endpoint: str | None) -> bool | None:
-        """Return whether the leader in `status` answers at `endpoint`, or None without one."""
+        """Return whether the leader in `status` passes both tests, or None without `endpoint`."""
         if endpoint != self._endpoint:
             self.close()
             self._endpoint = endpoint
             self._clerk = AsyncClerk(self._target) if endpoint else None
         if self._clerk is None or endpoint is None:
             return None
-        try:
-            answer = await self._clerk.admin.status(endpoint, timeout=TIMEOUT_S)
-        except (InternalError, WrongVersion):  # these are answers too
-            return True
-        except ClerkClosed:  # another scrape has found a new leader
-            return None
-        except NotApplied:
-            return False
-        return (answer.cluster_id, answer.node) == (status.cluster_id, status.leader)
+        answers, accepts = await asyncio.gather(
+            _leader_answers(self._clerk, status, endpoint), self._port.accepts(endpoint, TIMEOUT_S)
+        )
+        return None if answers is None else answers and accepts
 
     def close(self) -> None:
         if self._clerk is not None:
             self._clerk.close()
+
+
+async def _leader_answers(clerk: AsyncClerk[bytes], status: Status, endpoint: str) -> bool | None:
+    try:
+        answer = await clerk.admin.status(endpoint, timeout=TIMEOUT_S)
+    except (InternalError, WrongVersion):  # these are answers too
+        return True
+    except ClerkClosed:  # another scrape has found a new leader
+        return None
+    except NotApplied:
+        return False
+    return (answer.cluster_id, answer.node) == (status.cluster_id, status.leader)
 
 
 class Monitoring:

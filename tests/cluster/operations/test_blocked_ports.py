@@ -26,8 +26,8 @@ GAUGE = "\nkvorum_leader_reachable "
 
 
 @contextmanager
-def blocked(port: int) -> Iterator[None]:
-    rule = f"type filter hook input priority 0; tcp dport {port} drop;"
+def blocked(port: int, packets: str = "") -> Iterator[None]:
+    rule = f"type filter hook input priority 0; tcp dport {port} {packets} drop;"
     subprocess.run(["nft", f"table ip wall {{ chain input {{ {rule} }}; }}"], check=True)
     try:
         yield
@@ -66,6 +66,20 @@ def test_a_leader_whose_client_port_is_blocked_is_named(tmp_path):
 
         assert (status["leader"], status["unreachable_leader"]) == (None, leader["name"])
         assert detail in doctor and "Start the node" not in doctor and "peer ports" not in doctor
+        until(lambda: GAUGE + "1" in metrics(site, follower))
+
+
+@needs_program("nft")
+def test_a_follower_notices_a_firewall_that_drops_only_new_connections(tmp_path):
+    with private_network(tmp_path), closing(Deployment(tmp_path)) as site:
+        site.up(raft=SLOW_ELECTIONS)
+        leader = leader_of(site)
+        follower = leader["id"] % 3 + 1
+        until(lambda: GAUGE + "1" in metrics(site, follower))
+
+        with blocked(site.base_port + leader["id"], "tcp flags syn"):
+            assert GAUGE + "0" in metrics(site, follower)
+
         until(lambda: GAUGE + "1" in metrics(site, follower))
 
 
