@@ -303,9 +303,7 @@ def replicas(cluster: Cluster, key: bytes, *ids: int) -> dict[int, bytes | None]
         is_encrypted = cluster.target().encryption.covers(cluster.nodes[node_id].endpoint)
         keys = client_port_keys(cluster.key) if is_encrypted else None
         with RawClerk(cluster.nodes[node_id].endpoint, key=keys) as clerk:
-            values = clerk.read(key)
-            assert values is not None, f"node {node_id} did not respond"
-            by_node[node_id] = values[0]
+            by_node[node_id] = clerk.read_when_ready(key)
     return by_node
 
 

@@ -15,6 +15,7 @@ from kvorum.messages.client import (
     Busy,
     ClientReply,
     ClientRequest,
+    ErrorResponse,
     Hello,
     OpenSession,
     Operation,
@@ -25,7 +26,9 @@ from kvorum.messages.client import (
     WriteRequest,
 )
 from kvorum.messages.client_codec import decode_reply, encode
+from kvorum.messages.errors import ErrorCode
 from kvorum.net.keys import CurveKeys
+from tests.support.waiting import until
 
 PUT, APPEND, GET = 1, 2, 20
 """Opcodes, as listed in docs/internals/wire.md."""
@@ -130,6 +133,25 @@ class RawClerk:
                 return reply.values
             reply = self.receive()
         return None
+
+    def read_when_ready(self, key: bytes) -> bytes | None:
+        """Return a key's value from the first stale read that this node serves.
+
+        A node sends clients away while it is joining or replaying its log.
+        """
+
+        def attempt() -> ReadResponse | None:
+            request = ReadRequest(self._next_request_id(), STALE, ((GET, key, 0, 0, None),))
+            reply = self.call(request)
+            if isinstance(reply, ErrorResponse) and reply.code == ErrorCode.NOT_LEADER:
+                return None
+            assert isinstance(reply, ReadResponse), f"{self.endpoint} replied with {reply}"
+            return reply
+
+        response = until(attempt)
+        assert response
+        value: bytes | None = response.values[0]
+        return value
 
     def _next_request_id(self) -> int:
         self._request_id += 1
