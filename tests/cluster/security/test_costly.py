@@ -76,17 +76,24 @@ def test_a_clerk_completes_expensive_writes_exactly_once(cluster):
     assert [result.results[0] for result in done] == list(range(1, 221))
 
 
+def is_overloaded(reply):
+    """A node refuses some of a client's long reads if too many are in progress at once."""
+    return isinstance(reply, ErrorResponse) and reply.code == ErrorCode.OVERLOADED
+
+
 def test_a_light_reader_overtakes_queued_expensive_reads(cluster, greedy):
     with cluster.clerk(TIMEOUT_S) as light_client:
         before = light_client.put("modest", "before")
         for number in range(200):
             greedy.send(ReadRequest(number, STALE, (encode(SORT.command),)))
-        replies = [greedy.receive() for _ in range(10)]
+        replies = (greedy.receive() for _ in range(200))
+        served = (reply for reply in replies if not is_overloaded(reply))
+        first = next(served)
         light_client.get("modest")
         light_client.put("modest", "meanwhile")
-    replies += [greedy.receive() for _ in range(190)]
+    *_, last = served
 
-    assert replies[0].revision == before < replies[-1].revision
+    assert first.revision == before < last.revision
 
 
 def test_appends_to_a_large_value_are_applied_in_one_request(greedy):
