@@ -516,7 +516,12 @@ class RegionSession:
         authenticator = self._shared.authenticator
         authenticator.on_refused()
         self._handshake.on_login_ended()
-        self._completed += self.fail_all(authenticator.refusal)
+        self._fail_for_lack_of_login(authenticator.refusal)
+
+    def _fail_for_lack_of_login(self, code: ErrorCode) -> None:
+        self._completed += self.fail_all(code)
+        self.writes.hold_new_writes()
+        self._writer.resend_all()  # the next write waits for the no-ops, so it must send them
 
     def _on_region_error(self, endpoint: str, reply: ErrorResponse, reaction: Reaction) -> None:
         """Handle an error that says that the region is gone, sealed or not on that node."""
@@ -583,7 +588,7 @@ class RegionSession:
         if self._shared.authenticator.require():
             self._apply(self._selector.on_login_required(self._now))
         else:
-            self._completed += self.fail_all(ErrorCode.UNAUTHENTICATED)
+            self._fail_for_lack_of_login(ErrorCode.UNAUTHENTICATED)
             if forwarding := self._shared.authenticator.forwarding:  # the connection may be new
                 self._outbox.append((self.endpoint, forwarding.request(self._next_id())))
 

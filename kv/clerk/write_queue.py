@@ -207,6 +207,15 @@ class WriteQueue:
         )
         self._hold_after = sequence if is_followed else 0
 
+    def hold_new_writes(self) -> None:
+        """Send no new write until those that were already sent have been executed.
+
+        While a login is refused, the no-ops of abandoned writes stay in the queue. A refusal may
+        belong to any of their attempts, so a new write that shared their request would have an
+        unknown outcome too, and so would every later one.
+        """
+        self._hold_after = self._first + self._ever_sent - 1
+
     def write_off(self, endpoint: str) -> None:
         """Treat the requests that were sent to `endpoint` as lost.
 

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.core import ClerkCore
-from kvorum.kv.clerk.outcomes import Failed, Ok
+from kvorum.kv.clerk.outcomes import Failed, Ok, Unknown
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.commands import encode
 from kvorum.messages.access import Credentials, password_secret
@@ -18,6 +18,7 @@ from kvorum.messages.client import (
     LoginResponse,
     ReadRequest,
     ReadResponse,
+    WriteRequest,
 )
 from kvorum.messages.errors import ErrorCode
 from tests.kv.clerk.harness import Harness, unauthenticated_client, welcome
@@ -80,6 +81,42 @@ def next_login(client: Harness) -> tuple[str, Login]:
     """Run a turn, and return the Login that it sends, with its endpoint."""
     (sent,) = [(endpoint, each) for endpoint, each in client.turn() if isinstance(each, Login)]
     return sent
+
+
+@pytest.mark.parametrize("credentials", [None, Credentials("ann", secret=b"revoked")])
+def test_a_write_in_doubt_does_not_put_later_refused_writes_in_doubt(credentials):
+    """Otherwise the etcd gateway would report timeouts, and its clients never log in again."""
+    client = Harness()
+    client.core = ClerkCore(("a", "b"), Random(1), client.now, credentials)
+    endpoint = client.open()
+    code = ErrorCode.INVALID_CREDENTIALS if credentials else ErrorCode.UNAUTHENTICATED
+
+    def next_write() -> WriteRequest:
+        (request,) = [each for _, each in client.turn() if isinstance(each, WriteRequest)]
+        return request
+
+    def refuse_write_and_login():
+        client.refuse(endpoint, next_write().first_sequence, ErrorCode.UNAUTHENTICATED)
+        if credentials:
+            _, login = next_login(client)
+            client.receive(endpoint, ErrorResponse(0, login.request_id, code, ""))
+        client.turn()
+
+    client.put("in doubt")
+    client.refuse(endpoint, next_write().first_sequence, ErrorCode.OUT_OF_ORDER)
+    refuse_write_and_login()
+    assert ("in doubt", Unknown(code)) in client.completed
+
+    for name in "refused", "refused again":
+        client.put(name)
+        refuse_write_and_login()
+        assert (name, Failed(code)) in client.completed
+
+    client.put("accepted")  # authentication has been disabled
+    client.executed(endpoint, next_write().first_sequence)
+    client.executed(endpoint, next_write().first_sequence)
+    client.turn()
+    assert ("accepted", Ok(3, 3)) in client.completed
 
 
 def refuse_password(salt_now: str) -> Harness:
