@@ -29,10 +29,17 @@ def hang(pid_file: Path, *, is_detached: bool = True) -> None:
     hold_the_gil(3600)
 
 
-def use_pools() -> None:
-    for _ in range(10):
-        with multiprocessing.get_context("fork").Pool(2) as pool:
-            pool.apply_async(hold_the_gil, (3600,))
+def terminate_new_forks() -> None:
+    """End forked processes with SIGTERM, as `Pool.terminate` does.
+
+    A real pool would make the test flaky. If it is terminated before its threads have started to
+    wait, CPython can deadlock on the lock of the pool's task queue.
+    """
+    for _ in range(20):
+        process = multiprocessing.get_context("fork").Process(target=hold_the_gil, args=(3600,))
+        process.start()
+        process.terminate()
+        process.join()
 
 
 def obey(job) -> None:
@@ -54,8 +61,8 @@ def obey(job) -> None:
         case ["interrupt"]:
             with patch.object(Channel, "receive", side_effect=TimeoutError):  # as from SIGALRM
                 job.check()
-        case ["pools"]:
-            use_pools()
+        case ["forks"]:
+            terminate_new_forks()
         case ["pid", key]:
             job.done(op.put(key, f"{os.getpid()} {job.attempt}"))
 

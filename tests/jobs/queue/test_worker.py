@@ -363,10 +363,10 @@ def test_a_crowd_lists_its_claims_only_after_a_death(clerk, run, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_handler_can_terminate_a_pool(clerk, run):
-    queue = Queue(clerk, "pools")
-    queue.put("pools")
-    run("serve_one", "pools")
+def test_a_handler_can_terminate_the_processes_that_it_forks(clerk, run):
+    queue = Queue(clerk, "forks")
+    queue.put("forks")
+    run("serve_one", "forks")
     until(lambda: not any(queue.counts()))
 
 

@@ -78,7 +78,7 @@ def test_an_async_clerk_runs_both_kinds_of_handler(cluster, clerk, handler, valu
 @pytest.mark.slow
 def test_a_crash_fails_only_its_own_job(clerk):
     queue = Queue(clerk, "crashes", max_attempts=3, backoff=0)
-    queue.put_many(["fine"] * 100 + ["exit", "kill", "raise"] + ["fine"] * 100 + ["pools"])
+    queue.put_many(["fine"] * 100 + ["exit", "kill", "raise"] + ["fine"] * 100 + ["forks"])
     with queue.work(handlers.obey, concurrency=2, processes=True, background=True):
         until(lambda: queue.counts() == (0, 0, 0, 3))
     exited, killed, raised = queue.dead_letters()
