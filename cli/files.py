@@ -55,15 +55,16 @@ def config_and_data_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def _refuse_ignored_config(ctx: click.Context) -> None:
     """Keep a command that is meant for the cluster in --config away from an embedded node."""
-    config, data = ctx.params["config"], ctx.params["data"]
-    if (
-        ctx.get_parameter_source("config") is ParameterSource.COMMANDLINE
-        and ctx.get_parameter_source("data") is ParameterSource.ENVIRONMENT
-        and os.path.lexists(data / EMBEDDED_CONFIG)
-    ):
+    has_config_option = ctx.get_parameter_source("config") is ParameterSource.COMMANDLINE
+    has_data_option = ctx.get_parameter_source("data") is ParameterSource.COMMANDLINE
+    if has_data_option or not has_config_option:
+        return
+    variable = "KVORUM_DATA" if os.environ.get("KVORUM_DATA") else "KVORUM_DATA_DIRECTORY"
+    data = os.environ.get(variable)
+    if data and os.path.lexists(Path(data, EMBEDDED_CONFIG)):
         raise ConfigError(
-            f"KVORUM_DATA selects the embedded node in {data}, to which --config does not apply:"
-            f" unset KVORUM_DATA to use {config}, or omit --config to use that node"
+            f"{variable} selects the embedded node in {data}, to which --config does not apply:"
+            f" unset {variable} to use {ctx.params['config']}, or omit --config to use that node"
         )
 
 

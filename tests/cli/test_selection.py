@@ -1,4 +1,4 @@
-"""How --config and KVORUM_DATA combine, in both `kvorum` and `clerk`."""
+"""How --config and the data variables combine, in both `kvorum` and `clerk`."""
 
 import json
 from io import StringIO
@@ -13,6 +13,7 @@ from kvorum.config import EMBEDDED_CONFIG
 from kvorum.net.keys import make_key
 
 NODES = "nodes: [{name: %s, id: 1, host: 127.0.0.1, client_port: 1, peer_port: 2}]"
+STAGING = "--config staging.yaml"
 
 
 @pytest.fixture(autouse=True)
@@ -40,10 +41,22 @@ def test_config_option_that_an_embedded_node_would_ignore_is_refused(main, line,
     assert "unset KVORUM_DATA to use staging.yaml" in capsys.readouterr().err
 
 
+def test_the_variable_for_the_data_directory_setting_is_refused_too(monkeypatch, capsys):
+    monkeypatch.delenv("KVORUM_DATA")
+    monkeypatch.setenv("KVORUM_DATA_DIRECTORY", "app")
+
+    assert kvorum(["wipe", "--yes", "--config", "staging.yaml"]) == ExitCode.INVALID
+
+    assert "unset KVORUM_DATA_DIRECTORY to use staging.yaml" in capsys.readouterr().err
+    assert Path("app", EMBEDDED_CONFIG).exists()
+
+
 @pytest.mark.parametrize(
     ("variables", "options", "expected"),
     [
-        ({"KVORUM_DATA": "ordinary"}, "--config staging.yaml", "staging"),
+        ({"KVORUM_DATA": "", "KVORUM_DATA_DIRECTORY": "ordinary"}, STAGING, "staging"),
+        ({"KVORUM_DATA": "ordinary", "KVORUM_DATA_DIRECTORY": "app"}, STAGING, "staging"),
+        ({"KVORUM_DATA": "ordinary"}, STAGING, "staging"),
         ({}, "--config staging.yaml --data ordinary", "staging"),
         ({}, "--config staging.yaml --data app", "embedded"),
         ({"KVORUM_CONFIG": "staging.yaml"}, "", "embedded"),
