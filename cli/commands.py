@@ -5,7 +5,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from importlib import import_module
 from io import StringIO
 from itertools import pairwise, takewhile
@@ -243,7 +243,8 @@ def _hide_passwords(message: str) -> str:
 def _report_error(program: str, message: str, *, as_json: bool) -> None:
     message = _hide_passwords(message)
     if as_json:
-        print_json({"done": False, "message": message})
+        with suppress(OSError):  # the error may be that the output cannot be written
+            print_json({"done": False, "message": message})
     print(with_priority("error", f"{program}: {message}"), file=sys.stderr)
 
 
