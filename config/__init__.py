@@ -1,11 +1,11 @@
 """A cluster's settings, and how they are read and validated.
 
-Read `settings.py` first: it defines `Config`. `loading.py` builds one from config.yaml (`file.py`)
-and the KVORUM_* variables (`environment.py`). Other packages use the names that are imported here.
+Read `settings.py` first: it defines `Config`. `loading.py` builds one from config.yaml and the
+KVORUM_* variables. Other packages use the names that are imported here.
 Only `raft.py` is imported directly, so that clients do not load the Raft core.
 """
 
-from .endpoints import (
+from ..messages.endpoints import (
     ALL_INTERFACES,
     bracketed,
     is_ip_address,

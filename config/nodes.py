@@ -7,8 +7,14 @@ from msgspec import Meta
 
 from ..messages.client import ListedMember
 from ..messages.codec import MEMBERS_MAX
+from ..messages.endpoints import (
+    ALL_INTERFACES,
+    is_ip_address,
+    join_endpoint,
+    normalize_host,
+    split_endpoint,
+)
 from ..messages.hello import NODE_ID_MAX
-from .endpoints import ALL_INTERFACES, is_ip_address, join_endpoint, normalize_host, split_endpoint
 from .values import (
     HOST_DESCRIPTION,
     PORT_MAX,

@@ -12,7 +12,7 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import fields, replace
 
 from ..messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
-from .endpoints import is_ip_address, is_loopback, join_endpoint, normalize_host
+from ..messages.endpoints import is_ip_address, is_loopback, join_endpoint, normalize_host
 from .nodes import BASE_PORT, NodeAddress, local_nodes
 from .values import (
     BYTES_MAX,
