@@ -113,6 +113,7 @@ class RaftActor(Actor):
         self.has_new_sockets |= transport.listener.enforce_limits()
         self.has_new_sockets |= transport.set_key(self._current_key())
         transport.measure_silences(store.system.raft.membership.voters, CHECK_MS / 1000)
+        transport.replace_stuck_connections()
         rejecting = transport.check_connections()
         for peer in sorted(rejecting - self._logged_rejecting):
             self._log.event("key_rejected", "warning", peer=peer, reason=KEY_REJECTED)

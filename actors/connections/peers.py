@@ -51,6 +51,12 @@ CONNECT_S = 2.0
 ANSWER_S = 3.0
 """How long an address is kept against DNS without an answer. Members ping each other every 2 s."""
 
+STUCK_S = 15.0
+"""How long a node may answer no ping before the connections to it are replaced.
+
+A proxy answers TCP's keepalives itself, even if it has lost its own connection to the node.
+"""
+
 RECEIVED_BYTES_MAX = 4_096
 """The message size limit of an outgoing connection, which only ever receives the ZMTP handshake."""
 
@@ -111,6 +117,7 @@ class PeerTransport:
         self._opened_at: dict[int, float] = {}
         self._connected_at: dict[int, float] = {}  # when each was opened, or last seen connected
         self._bulk_connections: dict[int, Dialer] = {}
+        self._replacements: dict[int, tuple[Dialer, Dialer]] = {}  # for both stuck connections
         self._seeds = dict(endpoints)
         self._traffic = defaultdict[int, PeerTraffic](PeerTraffic)  # by node ID
         self._silences_s: dict[int, float] = {}  # by server ID; replaced, and never changed
@@ -163,12 +170,49 @@ class PeerTransport:
             self._probe.faults.clear()
         return {down[endpoint] for endpoint in self._probe.rejecting if endpoint in down}
 
+    def replace_stuck_connections(self) -> None:
+        """Reconnect to the nodes that answer no ping. Call this periodically.
+
+        The new connections take over only once they are up. A paused node completes no handshake,
+        so it keeps those on which its messages are waiting.
+        """
+        now = time.monotonic()
+        for peer in self._redial():
+            self._traffic[peer].on_disconnected()  # ZeroMQ reconnects by itself
+        for peer, address in self._addresses.items():
+            if now - self._traffic[peer].pinged_at < STUCK_S:
+                self._close_replacements(peer)
+            elif peer not in self._replacements:
+                self._replacements[peer] = self._dial(address), self._dial(address)
+            else:
+                self._use_replacements_if_up(peer)
+
+    def _use_replacements_if_up(self, peer: int) -> None:
+        connection, bulk_connection = self._replacements[peer]
+        is_up = connection.redial(self._server_keys)
+        is_bulk_up = bulk_connection.redial(self._server_keys)
+        if not (is_up and is_bulk_up):
+            return
+        del self._replacements[peer]
+        self._connections[peer].close()
+        self._bulk_connections[peer].close()
+        self._connections[peer] = connection
+        self._bulk_connections[peer] = bulk_connection
+        self._traffic[peer].on_disconnected()
+
+    def _close_replacements(self, peer: int) -> None:
+        for connection in self._replacements.pop(peer, ()):
+            connection.close()
+
     def _redial(self) -> set[int]:
         """Try all keys on the connections that are down, and return the unreachable nodes."""
         keys = self._server_keys
         for connection in self._bulk_connections.values():
             connection.redial(keys)
         return {peer for peer, each in self._connections.items() if not each.redial(keys)}
+
+    def _dial(self, address: str) -> Dialer:
+        return Dialer(partial(self._connect, address), self._server_keys)
 
     def _connect(self, address: str, server_key: bytes) -> Socket:
         keys = self._own_keys._replace(server=server_key)
@@ -212,13 +256,15 @@ class PeerTransport:
 
     def _open(self, peer: int, address: str, now: float) -> None:
         for connections in (self._connections, self._bulk_connections):
-            connections[peer] = Dialer(partial(self._connect, address), self._server_keys)
+            connections[peer] = self._dial(address)
         self._addresses[peer] = address
         self._opened_at[peer] = self._connected_at[peer] = now
 
     def _close(self, peer: int) -> None:
         self._connections.pop(peer).close()
         self._bulk_connections.pop(peer).close()
+        self._close_replacements(peer)
+        self._traffic[peer].on_disconnected()
         del self._addresses[peer], self._opened_at[peer], self._connected_at[peer]
 
     def add_seeds(self, endpoints: Mapping[int, str]) -> None:
@@ -384,3 +430,5 @@ class PeerTransport:
         self._probe.close()
         for connection in [*self._connections.values(), *self._bulk_connections.values()]:
             connection.close()
+        for peer in list(self._replacements):
+            self._close_replacements(peer)

@@ -21,10 +21,12 @@ class PeerTraffic:
     Attributes:
         answered_at: When the node last showed that it receives our messages. Its own requests do
             not show that, because they arrive on another connection.
+        pinged_at: When the first ping since then was sent on the current connection, or infinity.
     """
 
     def __init__(self) -> None:
         self.answered_at = -math.inf
+        self.pinged_at = math.inf
         self._sent_bytes = self._received_bytes = self._send_failures = 0
         self._round_trips = Durations()
         self._timed: tuple[int, int] | None = None  # the heartbeat's term and round
@@ -46,15 +48,21 @@ class PeerTraffic:
 
     def on_sent(self, size: int, messages: Iterable[PeerMessage]) -> None:
         self._sent_bytes += size
-        if self._timed:
-            return
         for message in messages:
+            if type(message) is Ping and not message.is_reply:
+                self.pinged_at = min(self.pinged_at, time.monotonic())
+            if self._timed:
+                continue
             if type(message) is Heartbeat and message.group == SYSTEM_REGION and message.read_round:
                 self._timed = message.term, message.read_round
                 self._sent_at_ns = time.monotonic_ns()
 
+    def on_disconnected(self) -> None:
+        self.pinged_at = math.inf
+
     def on_answer(self) -> None:
         self.answered_at = time.monotonic()
+        self.pinged_at = math.inf
 
     def on_received(self, size: int, messages: Iterable[PeerMessage]) -> None:
         self._received_bytes += size

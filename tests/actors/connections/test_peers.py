@@ -2,12 +2,14 @@
 
 import socket
 import time
+from contextlib import closing
 from random import Random
 from threading import Event
 
 import pytest
 import zmq
 
+from kvorum.actors.connections import peers
 from kvorum.actors.connections.peers import PeerTransport
 from kvorum.messages.envelope import pack_hello, pack_messages, unpack_envelope, unpack_messages
 from kvorum.messages.hello import NODE_IDS, MemberStage, MemberState, PeerHello
@@ -22,7 +24,7 @@ from kvorum.messages.peer import (
 from kvorum.net.keys import make_key, peer_port_keys
 from kvorum.raftstore.bootstrap import Bootstrap
 from tests.support.needs import needs_loopback_range
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, stays, until
 
 CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership((1, 2)), 0, b"chunk", done=True)
 APPEND = AppendEntries(0, 1, 2, 3, 0, 0, 0, ())
@@ -160,3 +162,40 @@ def test_a_silence_counts_only_the_time_in_which_two_voters_could_have_talked(
     assert silence_after(1, voters=[1]) is None
     assert silence_after(1, voters=[2]) is None
     assert silence_after(1) == 0
+
+
+def test_connections_are_replaced_only_while_pings_go_unanswered(tmp_path, monkeypatch):
+    monkeypatch.setattr(peers, "STUCK_S", 0)
+    key = make_key(tmp_path)
+    keys = peer_port_keys(key)
+    member_state = MemberState(11, MemberStage.INITIAL, ((1, 11), (2, 22)))
+    bootstrap = Bootstrap(1, {2}, 0, member_state, Random(1))
+    ping = Ping(0, 1, 2, is_reply=False, sent_at=0, write_ticks=0, pause_ticks=0)
+    reply = ping._replace(source=2, target=1, is_reply=True)
+    (reply_frame,) = pack_messages(key.cluster, 2, 1, (22, 11), [reply])
+    seen: set[bytes] = set()  # the connections on which the other node has received a message
+
+    def connections_used() -> int:
+        transport.replace_stuck_connections()
+        transport.send([CHUNK, HEARTBEAT])
+        while other.poll(10):
+            seen.add(other.recv_multipart()[0])
+        return len(seen)
+
+    with zmq.Context() as context, context.socket(zmq.ROUTER) as other:
+        other.setsockopt(zmq.CURVE_SERVER, 1)
+        other.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
+        endpoints = {2: f"127.0.0.1:{other.bind_to_random_port('tcp://127.0.0.1')}"}
+        bind = "127.0.0.1", 0
+        with closing(
+            PeerTransport(context, key, keys, 1, bind, endpoints, bootstrap, Event())
+        ) as transport:
+            until(lambda: connections_used() == 2)
+            transport.send([ping])
+            transport.replace_stuck_connections()
+            transport.receive([b"22", reply_frame], lambda _: True)
+            stays(lambda: connections_used() == 2, 0.3)
+
+            transport.send([ping])
+            until(lambda: connections_used() == 4)
+            stays(lambda: connections_used() == 4, 0.3)
