@@ -137,7 +137,7 @@ class Backup:
         node = next(iter(nodes.values()))
         self.header = header._replace(cluster_id=node.cluster_id, cluster=node.cluster)
         followers = [address for address, status in nodes.items() if status.role == "follower"]
-        self._target = clerk.target._replace(endpoints=followers or list(nodes))
+        self._target = clerk.target.starting_at(followers or nodes)
         self._is_fast = fast
         self._lease_ttls_ms: dict[int, int] = {}
 

@@ -18,6 +18,7 @@ import zmq
 from ...concurrency.forks import PerProcess
 from ...concurrency.relay import logger
 from ...config import NO_ADDRESS, split_endpoint
+from ...kv.clerk.addresses import Origin
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.decisions import Reason
@@ -36,6 +37,8 @@ from ...messages.client import (
     Counters,
     ErrorResponse,
     Forward,
+    Hello,
+    ListedMember,
     Login,
     MemberList,
     Status,
@@ -96,6 +99,17 @@ This applies to requests for one specific node, such as status requests. Without
 ZeroMQ would never retry a failed handshake, and would keep queueing requests for a paused node.
 """
 
+STUCK_S = 30.0
+"""How long a Hello may go unanswered, with nothing else arriving, before reconnecting.
+
+A proxy answers TCP's keepalives itself, even if it has lost its own connection to the node. But
+ZeroMQ shows no progress within a message, so a connection that is busy with a large one looks stuck
+too, and a new connection starts that message again. Each replacement therefore doubles the limit.
+"""
+
+STUCK_MEMORY_S = 3_600.0
+"""An endpoint's limit returns to `STUCK_S` this long after its connection was last replaced."""
+
 RETIREMENT_CHECK_S = 1.0
 """How often an idle client checks whether the old key was retired, while it trusts two keys."""
 
@@ -105,8 +119,8 @@ NO_BLOCK, EVENTS = int(zmq.NOBLOCK), int(zmq.EVENTS)
 
 AnyRequest = Request[Any] | NodeRequest[Any]
 
-_WITH_SECRET = frozenset({Login, Forward, BootstrapRequest})
-"""These messages are encoded last, because the operator's secret depends on the server's key."""
+_ENCODED_LAST = frozenset({Hello, Login, Forward, BootstrapRequest})
+"""The connection times a Hello, and its server's key decides which operator's secret is sent."""
 
 _IDENTITY_REQUEST = encode(StatusRequest(0))
 """Asks which node is at an address. The core's requests never have the ID 0."""
@@ -130,6 +144,19 @@ class Target(NamedTuple):
     nodes_min: int = 0  # a single voter that knows fewer nodes is an outdated copy
     restore_fingerprint: int = 0  # only for a restore, which writes while clients are kept out
     name: str = ""  # replaces the program's name in `kvorum top`
+    origin: Origin | None = None  # None if the user gave `endpoints`
+
+    def starting_at(
+        self, endpoints: Iterable[str], members: Iterable[ListedMember] = ()
+    ) -> "Target":
+        """Return a target that starts at addresses that were learned from the cluster.
+
+        It keeps the user's endpoints, because the learned ones may not work from here. See `Origin`
+        for `members`.
+        """
+        origin = self.origin or Origin(tuple(self.endpoints))
+        members = tuple(members) or origin.members
+        return self._replace(endpoints=list(endpoints), origin=Origin(origin.given, members))
 
 
 def check_public_key(target: Target, make_error: ErrorFactory) -> None:
@@ -195,6 +222,7 @@ class Connection:
         self.descriptor = get_option(self.socket, zmq.FD)
         self.created_at = now
         self.received_at = -NEVER
+        self.greeted_at = NEVER  # when the first Hello since `received_at` was sent
         self.doubted_since = NEVER  # when DNS omitted the address, until the right node answers
         self.introduce_at = -NEVER
         self.is_up = False
@@ -247,6 +275,11 @@ class Connection:
         return bool(events & READABLE) or bool(events & WRITABLE) is not self.is_up
 
 
+class _StuckLimit(NamedTuple):
+    seconds: float
+    expires_at: float
+
+
 class _LoggingObserver(Observer):
     def on_retry(self, old: str, new: str, reason: Reason) -> None:
         logger.debug("retrying the requests sent to %s: %s; sending them to %s", old, reason, new)
@@ -288,6 +321,7 @@ class Connections:
             restore_fingerprint=target.restore_fingerprint,
             observer=_LoggingObserver(),
             nodes_min=target.nodes_min,
+            origin=target.origin,
         )
         self.follows_rotation = False  # whether a connection may have to change its key
         self.has_connected = False  # whether any server has ever completed a handshake
@@ -305,6 +339,8 @@ class Connections:
         self._watch, self._unwatch = watch, unwatch
         self._by_endpoint: dict[str, Connection] = {}
         self._spares: dict[str, Connection] = {}  # they try the other key while a server is down
+        self._replacements: dict[str, Connection] = {}  # they take over from stuck connections
+        self._stuck_limits: dict[str, _StuckLimit] = {}  # only those that were doubled
         self._by_descriptor: dict[int, Connection] = {}
         self._nodes: dict[str, int] = {}  # the ID of the node that belongs at each endpoint
         self._is_closed = False
@@ -344,7 +380,7 @@ class Connections:
         messages, completed = self.core.turn(now)
         for endpoint, message in messages:
             self._outgoing.append(
-                (endpoint, message if type(message) in _WITH_SECRET else encode(message))
+                (endpoint, message if type(message) in _ENCODED_LAST else encode(message))
             )
         if completed:
             for endpoint in self.core.take_unresponsive():
@@ -392,23 +428,30 @@ class Connections:
 
     def incompatibility(self, endpoint: str) -> str:
         """Return `Connection.incompatibility` for a server, or "" without a connection."""
-        connection = self._by_endpoint.get(endpoint)
+        connection = self._connection_to(endpoint)
         return connection.incompatibility() if connection else ""
 
     def is_protocol_in_doubt(self, endpoint: str) -> bool:
         """Return whether a server may speak another protocol, although it has responded."""
-        connection = self._by_endpoint.get(endpoint)
+        connection = self._connection_to(endpoint)
         return connection is not None and connection.is_protocol_in_doubt
 
     def is_accepted(self, endpoint: str) -> bool:
         """Return whether a server has accepted the connection, even if it has sent nothing."""
-        connection = self._by_endpoint.get(endpoint)
+        connection = self._connection_to(endpoint)
         return connection is not None and connection.is_accepted(monotonic())
+
+    def _connection_to(self, address: str) -> Connection | None:
+        addresses = self.core.addresses
+        endpoint = addresses.translate(address)
+        return None if addresses.is_foreign(endpoint) else self._by_endpoint.get(endpoint)
 
     def disconnect(self, endpoint: str) -> None:
         """Close the connection to a server, if there is one. The next message opens a new one."""
         self._close(self._by_endpoint.pop(endpoint, None))
         self._close(self._spares.pop(endpoint, None))
+        self._close(self._replacements.pop(endpoint, None))
+        self.core.addresses.on_closed(endpoint)
 
     def _close(self, connection: Connection | None) -> None:
         if connection is None:
@@ -431,25 +474,60 @@ class Connections:
         return self.core.close()
 
     def _maintain(self, now: float) -> None:
-        """Drop connections to outdated IP addresses, and diagnose connection failures."""
+        """Replace connections that are stuck or at outdated IP addresses, and diagnose failures."""
         self._maintain_at = now + REFRESH_S
         for connection in list(self._by_endpoint.values()):
+            if connection.buffered is not None:  # an address that drops packets causes no event
+                self._check(connection, now)
+                self._maintain_at = now + CONNECT_S
             spare = self._spares.get(connection.endpoint)
             is_rerouted = connection.local != self._encryption.socket_of(connection.endpoint)
             if is_rerouted or connection.has_moved(now) or (spare and spare.has_moved(now)):
                 self.disconnect(connection.endpoint)
                 self.core.on_unreachable(connection.endpoint, now)
-            elif connection.is_up and not connection.local:
+            elif not connection.local:
                 self._verify_address(connection, now)
+                self._replace_if_stuck(connection, now)
         remote = [endpoint for endpoint, each in self._by_endpoint.items() if not each.local]
         if self._probe and remote:
             with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
                 self._probe.poll(remote, now)
 
+    def _replace_if_stuck(self, connection: Connection, now: float) -> None:
+        """Open a second connection beside one that is stuck, and switch over once it is up.
+
+        A paused server completes no handshake, so it keeps the connection that it will answer on.
+        """
+        endpoint = connection.endpoint
+        limit_s = self._stuck_limit_s(endpoint, now)
+        if now - connection.greeted_at >= limit_s:
+            self._check(connection, now)  # this process may have been paused, with input waiting
+        replacement = self._replacements.get(endpoint)
+        if now - connection.greeted_at < limit_s or (replacement and replacement.has_moved(now)):
+            self._close(self._replacements.pop(endpoint, None))
+        elif replacement is None:
+            with suppress(zmq.ZMQError):  # out of descriptors, so the next check tries again
+                self._replacements[endpoint] = self._open(endpoint, connection.server_key)
+        elif replacement.is_up:
+            logger.info("reconnected to %s, which was silent for %g s", endpoint, limit_s)
+            self._stuck_limits[endpoint] = _StuckLimit(2 * limit_s, now + STUCK_MEMORY_S)
+            self._by_endpoint[endpoint] = self._replacements.pop(endpoint)
+            self._close(connection)
+            self.core.on_unreachable(endpoint, now)
+            self._check(replacement, now)
+
+    def _stuck_limit_s(self, endpoint: str, now: float) -> float:
+        limit = self._stuck_limits.get(endpoint)
+        return limit.seconds if limit and now < limit.expires_at else STUCK_S
+
     def _verify_address(self, connection: Connection, now: float) -> None:
         """Ask which node is at an address that its host name no longer resolves to."""
         is_asking = connection.doubted_since != NEVER
-        if not is_asking and is_omitted(connection.endpoint, connection.address):
+        if (
+            connection.is_up
+            and not is_asking
+            and is_omitted(connection.endpoint, connection.address)
+        ):
             connection.doubted_since = now
             self._send(connection.endpoint, _IDENTITY_REQUEST)
 
@@ -500,12 +578,13 @@ class Connections:
         if was_up and not is_up:  # the server may come back with another version
             connection.version = connection.refusal = None
             connection.is_protocol_in_doubt = False
-            connection.doubted_since = NEVER
+            connection.doubted_since = connection.greeted_at = NEVER
             connection.introduce_at = -NEVER
-        if connection is self._spares.get(connection.endpoint):
+        if connection is not self._by_endpoint[connection.endpoint]:  # a spare or a replacement
             return
         if is_up:
             self.has_connected = True
+            self.core.addresses.on_connected(connection.endpoint)
             self._stop_probing()
         if is_up and connection.buffered is not None:
             buffered, connection.buffered = connection.buffered, None
@@ -558,9 +637,14 @@ class Connections:
             self._on_misunderstanding(connection, now)
         else:
             connection.received_at = now
+            connection.greeted_at = NEVER
 
     def _on_misunderstanding(self, connection: Connection, now: float) -> None:
         """Fail the affected calls once the server's version is known, so that errors name it."""
+        if connection.endpoint in self.core.addresses.unconfirmed:
+            connection.refusal = None
+            self.core.on_unreachable(connection.endpoint, now)
+            return
         if connection.version is None:
             connection.version = ""
             connection.is_protocol_in_doubt = True
@@ -578,8 +662,9 @@ class Connections:
             self._unchecked.add(connection)
             if connection.buffered is None:
                 if type(frame) is not bytes:
-                    frame = self._encode_with_secret(frame, connection)
-                if monotonic() >= connection.introduce_at:
+                    frame = self._encode_for(connection, frame)
+                is_introduction_due = monotonic() >= connection.introduce_at
+                if is_introduction_due and endpoint not in self.core.addresses.unconfirmed:
                     send_frame(connection.socket, self._introduction, NO_BLOCK)
                     connection.introduce_at = monotonic() + INTRODUCTION_S
                 send_frame(connection.socket, frame, NO_BLOCK)
@@ -593,7 +678,11 @@ class Connections:
         except NoPublicKey:  # the other endpoints may not need the key
             self.core.on_unreachable(endpoint, monotonic())
 
-    def _encode_with_secret(self, message: _Frame, connection: Connection) -> bytes:
+    def _encode_for(self, connection: Connection, message: _Frame) -> bytes:
+        if isinstance(message, Hello):
+            if connection.is_up and connection.greeted_at == NEVER:
+                connection.greeted_at = monotonic()
+            return encode(message)
         assert isinstance(message, (Login, Forward, BootstrapRequest))
         credentials = self._forwarder if isinstance(message, Forward) else self._credentials
         if credentials and credentials.operator_secrets:
@@ -632,6 +721,7 @@ class Connections:
         self._unchecked.add(connection)
         self._by_descriptor[connection.descriptor] = connection
         self._watch(connection.descriptor)
+        self._maintain_at = min(self._maintain_at, connection.created_at + CONNECT_S)
         return connection
 
     def _stop_probing(self) -> None:

@@ -31,6 +31,9 @@ _OUTDATED_KEY = (
     ", which did not accept the local cluster.key: after a recovery or a key rotation, select the"
     " data directory that has the new one"
 )
+_HIDDEN_LEADER = (
+    "; the leader, {}, is not reachable from here: if it is running, list every node's endpoint"
+)
 
 _STATES = {
     ErrorCode.CONNECTION_REFUSED: "connection refused",
@@ -86,14 +89,14 @@ class Diagnosis(NamedTuple):
             outcome = outcome._replace(code=ErrorCode.TIMEOUT_TOO_SHORT)
             details = f"it was {timeout:g} s"
         elif outcome.code is ErrorCode.UNAVAILABLE:
-            endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
-            code, details = self._explain_timeout(endpoints, needs_leader=not is_direct)
+            code, details = self._explain_timeout(self._used(request), needs_leader=not is_direct)
             outcome = outcome._replace(code=code)
             if outcome.region:
                 details += f", for region {outcome.region} (see `kvorum region list`)"
+            if not is_direct and self._is_leader_unreachable():
+                details += _HIDDEN_LEADER.format(self.core.addresses.leader)
         elif outcome.code in (ErrorCode.BAD_VERSION, ErrorCode.UNSUPPORTED):
-            endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
-            details = "; ".join(filter(None, map(self._incompatibility, endpoints))) or (
+            details = "; ".join(filter(None, map(self._incompatibility, self._used(request)))) or (
                 f"this is {OWN_VERSION}, and `kvorum doctor` shows the nodes' versions"
             )
         elif isinstance(request, NodeRequest):
@@ -111,8 +114,21 @@ class Diagnosis(NamedTuple):
         connection = self.connections.get(endpoint)
         return connection.incompatibility() if connection else ""
 
+    def _is_leader_unreachable(self) -> bool:
+        addresses = self.core.addresses
+        endpoint = addresses.translate(addresses.leader)
+        connection = self.connections.get(endpoint)
+        if connection is None:  # a client that needs no leader has not tried it
+            return bool(endpoint) and self._lacks_key(endpoint)
+        return not connection.is_up or addresses.is_foreign(endpoint)
+
+    def _used(self, request: Request[Any] | NodeRequest[Any]) -> list[str]:
+        if isinstance(request, NodeRequest):
+            return [self.core.addresses.translate(request.endpoint)]
+        return self._tried()
+
     def _tried(self) -> list[str]:
-        endpoints = self.core.endpoints
+        endpoints = dict.fromkeys(map(self.core.addresses.translate, self.core.endpoints))
         tried = [each for each in endpoints if each in self.connections or self._lacks_key(each)]
         return tried or list(endpoints)
 
@@ -141,6 +157,9 @@ class Diagnosis(NamedTuple):
             elif not (connection and connection.is_up):
                 code = self.faults.get(endpoint, ErrorCode.UNREACHABLE)
                 state = _STATES.get(code, "handshake failed")
+            elif self.core.addresses.is_foreign(endpoint):
+                code = ErrorCode.UNREACHABLE
+                state = "skipped: it belongs to another cluster"
             elif incompatibility := connection.incompatibility():
                 code = ErrorCode.BAD_VERSION
                 state = incompatibility.removeprefix(f"{endpoint} ")

@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from ...kv.clerk import op
+from ...kv.clerk.addresses import Origin
 from ...kv.clerk.admin import UNREACHABLE_S, NodeRequest
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok, Outcome
 from ...kv.commands import encode
@@ -140,6 +141,7 @@ class StatusPoller:
         with_counters: Whether reports include the nodes' counters.
         timeout_s: How long a node that accepts the connection may take to respond. Its previous
             status stays valid meanwhile. With 0, it is treated like an unreachable node.
+        origin: The user's endpoints, if the nodes' own addresses may not work from here.
 
     Attributes:
         is_adaptive: Whether a `FailureDetector` replaces `STALE_S`. That suits a live display, but
@@ -158,6 +160,7 @@ class StatusPoller:
         *,
         with_counters: bool = False,
         timeout_s: float = 0,
+        origin: Origin | None = None,
     ) -> None:
         self.timeout_s = timeout_s
         self.interval_s = interval_s
@@ -169,7 +172,7 @@ class StatusPoller:
         self.set_endpoints(endpoints)
         poll = self._poll = select.poll()
         self._connections = Connections(
-            Target([], operator, encryption, name="kvorum monitor"),
+            Target([], operator, encryption, name="kvorum monitor", origin=origin),
             lambda descriptor: poll.register(descriptor, select.POLLIN),
             poll.unregister,
             diagnose=False,

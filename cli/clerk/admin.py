@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from ...client import Consistency, SpaceInfo, leadership, op
+from ...client import Consistency, SpaceInfo, Target, leadership, op
 from ...client.admin.monitor import SILENT, ClusterStatus, NodeStatus, identify
 from ...client.admin.status import status_fields
 from ...client.spaces import check_same_options
@@ -150,18 +150,18 @@ def _space_fields(info: SpaceInfo) -> dict[str, object]:
 @pass_session
 def status(session: CliSession) -> None:
     """Show the status of each node."""
-    print_status(session)
+    print_status(session, session.clerk.target)
 
 
-def print_status(session: CliSession, endpoints: list[str] | None = None) -> None:
-    """Print the status of these nodes, or the configured ones. Exit with 1 without a leader."""
-    target = session.clerk.target
+def print_status(session: CliSession, target: Target) -> None:
+    """Print the status of the nodes at the target's endpoints. Exit with 1 without a leader."""
     found = identify(
-        endpoints or target.endpoints,
+        target.endpoints,
         target.encryption,
         session.timeout,
         others_s=session.timeout,
         with_counters=True,
+        origin=target.origin,
     )
     if versions := [node.incompatibility for node in found if node.incompatibility]:
         raise CommandError("; ".join(versions), ExitCode.FAILED)

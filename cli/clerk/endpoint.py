@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import click
 
-from ...client import Clerk, KvorumError, PermissionDenied, op
+from ...client import Clerk, KvorumError, PermissionDenied, Target, op
 from ..commands import Group
 from ..output import ExitCode
 from .admin import print_status
@@ -31,9 +31,9 @@ def endpoint() -> None:
 @pass_session
 def health(session: CliSession, *, cluster: bool) -> None:
     """Check that each endpoint responds and has a quorum."""
-    endpoints = _endpoints(session.clerk, cluster=cluster)
-    with ThreadPoolExecutor(len(endpoints)) as pool:
-        results = list(pool.map(lambda address: _check(session, address), endpoints))
+    target = _target(session.clerk, cluster=cluster)
+    with ThreadPoolExecutor(len(target.endpoints)) as pool:
+        results = list(pool.map(lambda address: _check(session, target, address), target.endpoints))
     for result in results:
         result.show(as_json=session.as_json)
     if not all(result.fields["health"] for result in results):
@@ -48,18 +48,20 @@ def health(session: CliSession, *, cluster: bool) -> None:
 @pass_session
 def status(session: CliSession, *, cluster: bool) -> None:
     """Show the role, term and log indexes of each endpoint."""
-    print_status(session, _endpoints(session.clerk, cluster=cluster))
+    print_status(session, _target(session.clerk, cluster=cluster))
 
 
-def _endpoints(clerk: Clerk, *, cluster: bool) -> list[str]:
-    if cluster:
-        return [member.client for member in clerk.admin.members() if member.client]
-    return clerk.target.endpoints
+def _target(clerk: Clerk, *, cluster: bool) -> Target:
+    """Return a target whose endpoints are those to check."""
+    if not cluster:
+        return clerk.target
+    members = clerk.admin.members()
+    return clerk.target.starting_at((each.client for each in members if each.client), members)
 
 
-def _check(session: CliSession, address: str) -> Result:
+def _check(session: CliSession, target: Target, address: str) -> Result:
     started, problem = time.monotonic(), ""
-    target = session.clerk.target._replace(endpoints=[address], space=b"")
+    target = target.starting_at([address])._replace(space=b"")
     with Clerk(target, timeout=session.timeout) as clerk:
         try:
             # The read alone is not enough, because the client could fail over to another node.

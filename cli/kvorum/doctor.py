@@ -70,8 +70,7 @@ def doctor(
         load = check_load(survey, target)  # first, or it would name the search for jobs
         jobs = []
         if survey.leader:
-            leader = target._replace(endpoints=[survey.leader.endpoint])
-            jobs = check_jobs(leader)
+            jobs = check_jobs(target.starting_at([survey.leader.endpoint]))
     findings = diagnose(survey, backup_age) + load + jobs
     counts = Counter(finding.result for finding in findings)
     warnings = counts[Result.WARNING]

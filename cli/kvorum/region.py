@@ -358,6 +358,7 @@ def _check_can_hold(regions: RegionMap, node: int) -> None:
 
 
 def _check_has_room(clerk: Clerk, regions: RegionMap, info: RegionInfo, node: int) -> None:
+    clerk.admin.members()  # the clerk guards against a local cluster only at addresses it knows
     counters = clerk.admin.counters(regions.members.endpoint(node), timeout=TIMEOUT_S)
     health = health_of(counters)
     needed = info.size + (health.settings.disk_reserve_bytes or 0)

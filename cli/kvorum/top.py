@@ -12,7 +12,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from ...client import Clerk
+from ...client import Clerk, Target
 from ...client._sync.link import perform
 from ...client.admin.monitor import SILENT, ClusterMonitor
 from ...client.admin.nodes import read_workloads
@@ -84,7 +84,7 @@ def top(
         )
     with (
         cluster_monitor(selector, connection, timeout) as monitor,
-        Clerk(client_target(selector, connection), timeout=timeout) as clerk,
+        _connect(client_target(selector, connection), monitor, timeout) as clerk,
     ):
         read = partial(_read, monitor, clerk, prefix, by, timeout)
         reading = read()
@@ -96,6 +96,12 @@ def top(
             _refresh_forever(monitor, read, reading)
         else:
             Console(width=PIPE_WIDTH).print(_render(reading, PIPE_ROWS))
+
+
+def _connect(target: Target, monitor: ClusterMonitor, timeout: float) -> Clerk:
+    """Return a clerk that knows the members, whose addresses it is going to be asked to use."""
+    members = monitor.read().listed.values()
+    return Clerk(target.starting_at(target.endpoints, members), timeout=timeout)
 
 
 def _read(

@@ -9,6 +9,7 @@ from typing import NamedTuple, Self
 from ...actors.clerk.poller import NodeReport, StatusPoller, latest_members
 from ...config import NodeAddress, split_endpoint
 from ...host.members_file import KnownMembers, Nodes
+from ...kv.clerk.addresses import Origin
 from ...messages.access import Credentials
 from ...messages.client import ListedMember, Status
 from ...messages.health import NOT_REPORTED, NodeHealth
@@ -350,13 +351,14 @@ class ClusterMonitor:
         with_counters: Whether reports have counters and health.
         has_config: Whether `nodes` come from a config, and so have their peer ports.
         timeout_s: How long a node that accepts the connection may take; see `StatusPoller`.
+        origin: The user's endpoints, if the members' own addresses may not work from here.
 
     Attributes:
         known: The changes of the membership, including those that polling has discovered.
         poller: Identifies each node by its client address.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - half are optional
         self,
         name: str,
         nodes: Nodes,
@@ -367,6 +369,7 @@ class ClusterMonitor:
         with_counters: bool = False,
         has_config: bool = True,
         timeout_s: float = 0,
+        origin: Origin | None = None,
     ) -> None:
         self.known = known or KnownMembers("")
         self.poller = StatusPoller(
@@ -376,6 +379,7 @@ class ClusterMonitor:
             operator,
             with_counters=with_counters,
             timeout_s=timeout_s,
+            origin=origin,
         )
         self._name = name
         self._configured = self._nodes = nodes
@@ -586,10 +590,12 @@ def identify(
     *,
     others_s: float = READ_TIMEOUT_S,
     with_counters: bool = False,
+    origin: Origin | None = None,
 ) -> list[NodeStatus]:
     """Ask each `host:port` which node it is. Those that do not say get a placeholder name and ID.
 
     A node that accepts the connection gets `timeout_s`, but only `others_s` if another responds.
+    Pass `origin` if the endpoints were learned from the cluster.
 
     Raises:
         NoPublicKey: An endpoint requires encryption, and the public key is unknown.
@@ -599,7 +605,13 @@ def identify(
         encryption.check(endpoint)
     addresses = tuple(_client_address(each, -index, each) for index, each in enumerate(unique))
     with ClusterMonitor(
-        "", addresses, None, encryption, with_counters=with_counters, timeout_s=timeout_s
+        "",
+        addresses,
+        None,
+        encryption,
+        with_counters=with_counters,
+        timeout_s=timeout_s,
+        origin=origin,
     ) as monitor:
         started = monotonic()
         while True:
@@ -626,6 +638,8 @@ def monitor_of(
     own = {status.node: address for status, address in seen if status.cluster_id == cluster_id}
     addresses = tuple(own.values())
     known = KnownMembers(cluster_id)
+    foreign = {address.client for status, address in seen if status.cluster_id != cluster_id}
+    given = tuple(node.endpoint for node in nodes if node.endpoint not in foreign)
     return ClusterMonitor(
         name,
         addresses,
@@ -634,6 +648,7 @@ def monitor_of(
         with_counters=with_counters,
         has_config=False,
         timeout_s=timeout_s,
+        origin=Origin(given),
     )
 
 

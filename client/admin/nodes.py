@@ -28,8 +28,10 @@ def read_statuses(
     endpoints: Iterable[str] | None = None, *, timeout: Duration | None = None
 ) -> ClientProcedure[dict[str, Status | None]]:
     transport = yield from current_transport()
+    core = transport.core
+    is_default = endpoints is None
     if endpoints is None:
-        endpoints = transport.core.endpoints if transport.core else transport.target.endpoints
+        endpoints = core.endpoints if core else transport.target.endpoints
     statuses: dict[str, Status | None] = {}
     results = yield from ask_all(endpoints, wire.StatusRequest, timeout)
     for endpoint, result in results.items():
@@ -38,6 +40,11 @@ def read_statuses(
         statuses[endpoint] = None if isinstance(result, NotApplied) else result
     if transport.is_closed:
         raise ClerkClosed("the client is closed")
+    if is_default and core:  # a node is listed only under the endpoint at which it is reached
+        for address in list(statuses):
+            endpoint = core.addresses.translate(address)
+            if endpoint != address and statuses.get(endpoint):
+                del statuses[address]
     return statuses
 
 

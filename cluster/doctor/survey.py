@@ -11,11 +11,11 @@ from pathlib import Path
 from ...actors.node.reported_settings import reported_settings
 from ...client import Target
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
-from ...client.target import TIMEOUT_S
+from ...client.target import TIMEOUT_S, operator_target
 from ...config import Config, NodeAddress, is_loopback
 from ...messages.health import NOT_REPORTED, NodeHealth, RegionsReport, health_of
 from ...net.addresses import is_free, is_local
-from ...net.curve import Encryption, configured_encryption
+from ...net.curve import configured_encryption
 from ...platforms.descriptors import descriptor_limit_of, hard_descriptor_limit
 from ...platforms.processes import command_line
 from ...platforms.sodium import is_slowed_by_avx512, sodium_without_avx512
@@ -83,7 +83,7 @@ def survey_remote(target: Target, timeout_s: float = TIMEOUT_S) -> Survey:
     """Survey the cluster at the target's endpoints, using only what its nodes report."""
     given = identify(target.endpoints, target.encryption, timeout_s)
     with monitor_of(given, target.encryption, with_counters=True, timeout_s=timeout_s) as monitor:
-        survey = _survey(monitor.read_settled(), target.encryption, timeout_s)
+        survey = _survey(monitor.read_settled(), target, timeout_s)
     found = {node.endpoint for node in survey.nodes}
     for node in given:
         endpoint = node.endpoint
@@ -113,7 +113,7 @@ def survey_local(cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> Survey
     with ClusterMonitor(
         config.cluster, config.nodes, known, encryption, with_counters=True, timeout_s=timeout_s
     ) as monitor:
-        survey = _survey(monitor.read_settled(), encryption, timeout_s)
+        survey = _survey(monitor.read_settled(), operator_target(config), timeout_s)
     survey.config = config
     survey.can_connect = all(map(monitor.can_connect, config.nodes))
     failed_entries = FailedEntries(cluster.data, encryption)
@@ -131,7 +131,7 @@ def survey_local(cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> Survey
     return survey
 
 
-def _survey(status: ClusterStatus, encryption: Encryption, timeout_s: float) -> Survey:
+def _survey(status: ClusterStatus, target: Target, timeout_s: float) -> Survey:
     """Start a survey of the nodes that have not been removed, and time the leader's heartbeats."""
     nodes = {each.id: NodeFacts(**vars(each)) for each in status.nodes}
     for node_id, member in status.listed.items():
@@ -150,7 +150,7 @@ def _survey(status: ClusterStatus, encryption: Encryption, timeout_s: float) -> 
         node for node in status.statuses.keys() - {status.leader} if status.is_member(node)
     ]
     if survey.leader and followers:
-        leader = Target([survey.leader.endpoint], None, encryption)
+        leader = target.starting_at([survey.leader.endpoint])._replace(credentials=None)
         survey.heartbeats_ms = heartbeat_times_ms(leader, followers, timeout_s)
     return survey
 

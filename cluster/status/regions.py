@@ -286,7 +286,8 @@ class RegionReader:
         endpoints = [members.endpoint(node)]
         if self._clerk is None or self._target is None or self._target.endpoints != endpoints:
             self.__exit__()
-            self._target = (self._target or self._new_target())._replace(endpoints=endpoints)
+            target = self._target or self._new_target()
+            self._target = target.starting_at(endpoints, members.listed.values())
             self._clerk = Clerk(self._target, timeout=self._timeout_s)
         return self._clerk
 

@@ -192,6 +192,7 @@ class LiveCluster:
             self._target.encryption,
             with_counters=True,
             timeout_s=TIMEOUT_S,  # so that it tells a slow leader from an unreachable one
+            origin=self._target.origin,
         )
         self._monitor.poller.is_adaptive = True
         self._requests.clear()

@@ -1,14 +1,19 @@
 """Requests addressed to one specific node, such as status and counters.
 
 They are not redirected to the leader, and they are idempotent, so they are resent freely.
+
+A request for an advertised address may go to a given endpoint instead (addresses.py). That may be a
+load balancer, and ZeroMQ may have reconnected unseen to another node. A Hello therefore precedes
+such a request, and the answer is discarded unless the Welcome shows the right node.
 """
 
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar, cast
 
-from ...messages.client import ClientReply, ClientRequest, ErrorResponse
+from ...messages.client import VERSION, ClientReply, ClientRequest, ErrorResponse, Hello, Welcome
 from ...messages.errors import ErrorCode
+from .addresses import AddressBook, Outgoing
 from .op.values import Duration
 from .outcomes import NEVER, Completion, Failed, Ok, Token, rejected
 
@@ -45,14 +50,17 @@ class _Call:
     connect_s: float
     first_sent_at: float = NEVER
     send_at: float = -NEVER  # NEVER while it is in flight
+    sent_to: str = ""  # the only endpoint whose answer counts
+    needs_welcome: bool = False  # after a translation, until a Welcome has shown the right node
 
 
 class NodeCalls:
     """One client's pending requests that address a specific node, such as status requests."""
 
-    def __init__(self, id_base: int) -> None:
+    def __init__(self, id_base: int, addresses: AddressBook) -> None:
         self.pending: dict[int, _Call] = {}  # by request ID
         self._request_id = id_base
+        self._addresses = addresses
         self._timed_out: set[str] = set()
 
     def submit(self, token: Token, request: NodeRequest[T], deadline: float) -> None:
@@ -62,19 +70,26 @@ class NodeCalls:
             token, request.endpoint, message, deadline, request.connect_s
         )
 
-    def turn(self, now: float) -> tuple[list[tuple[str, ClientRequest]], list[Completion]]:
+    def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
         """Return the messages to send, and the calls that have timed out."""
-        messages, expired = [], list[Completion]()
+        messages, expired = list[Outgoing](), list[Completion]()
         for request_id, call in list(self.pending.items()):
             if now >= call.deadline:
                 del self.pending[request_id]
-                self._timed_out.add(call.endpoint)
+                self._timed_out.add(call.sent_to or call.endpoint)
                 expired.append((call.token, Failed(ErrorCode.UNAVAILABLE)))
             elif now >= call.send_at:
-                call.send_at = NEVER
-                call.first_sent_at = min(call.first_sent_at, now)
-                messages.append((call.endpoint, call.message))
+                messages += self._send(request_id, call, now)
         return messages, expired
+
+    def _send(self, request_id: int, call: _Call, now: float) -> list[Outgoing]:
+        call.send_at = NEVER
+        call.first_sent_at = min(call.first_sent_at, now)
+        endpoint = call.sent_to = self._addresses.translate(call.endpoint)
+        call.needs_welcome = endpoint != call.endpoint
+        if call.needs_welcome:
+            return [(endpoint, Hello(request_id, VERSION)), (endpoint, call.message)]
+        return [(endpoint, call.message)]
 
     def due(self, now: float) -> float:
         calls = self.pending.values()
@@ -85,22 +100,36 @@ class NodeCalls:
         timed_out, self._timed_out = self._timed_out, set()
         return timed_out
 
-    def on_reply(self, request_id: int, reply: ClientReply) -> list[Completion]:
-        call = self.pending.pop(request_id, None)
-        if call is None:
+    def on_reply(
+        self, endpoint: str, request_id: int, reply: ClientReply, now: float
+    ) -> list[Completion]:
+        call = self.pending.get(request_id)
+        if call is None or endpoint != call.sent_to:
             return []
+        if isinstance(reply, Welcome) and reply.node == self._addresses.node_at(call.endpoint):
+            call.needs_welcome = False
+            return []
+        if isinstance(reply, Welcome) or call.needs_welcome:
+            call.sent_to = ""
+            call.send_at = now + RETRY_S
+            return []
+        del self.pending[request_id]
         if isinstance(reply, ErrorResponse):
             return [(call.token, rejected(reply.code, 0))]
         return [(call.token, Ok(reply, 0))]
 
     def on_unreachable(self, endpoint: str, now: float) -> None:
         for call in self.pending.values():
-            if call.endpoint == endpoint:
+            if endpoint == (call.sent_to or call.endpoint):
                 call.send_at = now + RETRY_S
                 if now - call.first_sent_at >= call.connect_s:
                     call.deadline = now
 
     def fail(self, code: ErrorCode, endpoint: str | None = None) -> list[Completion]:
         """Fail the pending calls to `endpoint` with `code`, or all calls if `endpoint` is None."""
-        failed = [each for each, call in self.pending.items() if endpoint in (None, call.endpoint)]
+        failed = [
+            request_id
+            for request_id, call in self.pending.items()
+            if endpoint in (None, call.endpoint, call.sent_to)
+        ]
         return [(self.pending.pop(each).token, Failed(code)) for each in failed]

@@ -37,6 +37,7 @@ from ...messages.peer import SYSTEM_REGION
 from ..commands import OPCODE, OPCODES, SPACE, TWO_PHASE_OPCODES, encode, is_write
 from ..commands.pins import ListPinned
 from ..commands.validate import SizeLimits, Validator
+from .addresses import AddressBook, Origin, Outgoing
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, PartialCall, PartialRequest
 from .lineage import Lineage
@@ -45,7 +46,7 @@ from .op import Request
 from .op.values import to_seconds
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token
 from .reads import ReadCall
-from .session import Observer, Outgoing, RegionSession, SharedState
+from .session import Observer, RegionSession, SharedState
 from .sharded.calls import ROUTED_TOKENS, ShardedCalls
 from .sharded.routes import RoutedCall
 from .sharded.shard_keys import named_space
@@ -59,13 +60,15 @@ ID_BITS = 41
 """Each session has its own range of 2**ID_BITS request IDs.
 
 The upper bits of a response's ID therefore identify the session. The range after the last region's
-is for requests to a specific node.
+is for requests to a specific node, and the one after that for those of the `AddressBook`.
 """
 
 NODE_CALLS_RANGE = 2**20
+ADDRESSES_RANGE = NODE_CALLS_RANGE + 1
 
 _WRITE_REPLIES = WriteResponse, Sealed
 _CLUSTER_REPLIES = Welcome, MemberList
+_ADDRESS_REPLIES = frozenset({Welcome, MemberList, ErrorResponse})
 _OWN_TOKENS = frozenset({FollowedCall, PartialCall, *ROUTED_TOKENS})
 _NOT_FOLLOWED = frozenset({FollowedCall, PartialCall})
 
@@ -95,6 +98,7 @@ class ClerkCore:
     Attributes:
         limits: The cluster's size limits. Until a server reports them, these are the largest values
             that the protocol allows.
+        addresses: Tells at which endpoint each node is reached.
         lineage: Tells which servers are outdated copies.
         shards: Finds the region for each call outside the default keyspace.
     """
@@ -111,10 +115,12 @@ class ClerkCore:
         watch_check_s: float = CHECK_INTERVAL_S,
         nodes_min: int = 0,
         restore_fingerprint: int = 0,
+        origin: Origin | None = None,
     ) -> None:
         self.lineage = Lineage(nodes_min)
         self._set_limits(SizeLimits())
         self._initial_endpoints = tuple(endpoints)
+        self.addresses = AddressBook(self._initial_endpoints, origin, ADDRESSES_RANGE << ID_BITS)
         self._random = random
         self._now = now
         self._completed: list[Completion] = []
@@ -126,6 +132,7 @@ class ClerkCore:
             watch_check_s,
             self.shards.tables.check_route,
             lambda: self._members_listed_at,
+            self.addresses.translate,
             restore_fingerprint,
         )
         self._has_unsent_follow_ups = False
@@ -137,7 +144,7 @@ class ClerkCore:
         self._members: tuple[ListedMember, ...] = ()
         if self._initial_endpoints:
             self.session(SYSTEM_REGION)
-        self._node_calls = NodeCalls(NODE_CALLS_RANGE << ID_BITS)
+        self._node_calls = NodeCalls(NODE_CALLS_RANGE << ID_BITS, self.addresses)
 
     def session(self, region: int = SYSTEM_REGION) -> RegionSession:
         """Return this client's session with a region, creating it on first use."""
@@ -374,15 +381,17 @@ class ClerkCore:
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
         """Handle a message from a server."""
         self._now = now
-        if (self.lineage.outdated or type(reply) is Welcome) and self._is_ignored(endpoint, reply):
+        may_be_ignored = self.lineage.outdated or endpoint in self.addresses.unconfirmed
+        if (may_be_ignored or type(reply) is Welcome) and self._is_ignored(endpoint, reply):
             return
+        if type(reply) in _ADDRESS_REPLIES and endpoint not in self.lineage.outdated:
+            reply = self.addresses.on_reply(endpoint, reply)
         if isinstance(reply, _WRITE_REPLIES) or (
             isinstance(reply, ErrorResponse) and reply.session
         ):
             self._on_write_reply(endpoint, reply, now)
         elif isinstance(reply, Busy):
-            for key in self._session_keys(reply.region):
-                self._completed += self._sessions[key].on_reply(endpoint, reply, now)
+            self._on_busy(endpoint, reply, now)
         elif isinstance(reply, WatchEvents):
             if session := self._sessions.get(_cached_key(reply.region)):
                 self._completed += session.on_reply(endpoint, reply, now)
@@ -390,7 +399,7 @@ class ClerkCore:
             request_id = reply.number if isinstance(reply, ErrorResponse) else reply.request_id
             id_range = request_id >> ID_BITS
             if id_range == NODE_CALLS_RANGE:
-                self._completed += self._node_calls.on_reply(request_id, reply)
+                self._completed += self._node_calls.on_reply(endpoint, request_id, reply, now)
             elif id_range in self._id_ranges:
                 if isinstance(reply, _CLUSTER_REPLIES):
                     self._on_cluster_reply(reply)
@@ -399,6 +408,11 @@ class ClerkCore:
     def on_unreachable(self, endpoint: str, now: float) -> None:
         """Handle a failed or lost connection. No response to earlier requests will arrive."""
         self._now = now
+        self.addresses.on_closed(endpoint)
+        self._leave(endpoint, now)
+
+    def _leave(self, endpoint: str, now: float) -> None:
+        self.addresses.on_failed(endpoint, now)
         self._node_calls.on_unreachable(endpoint, now)
         for session in self._id_ranges.values():
             session.on_unreachable(endpoint, now)
@@ -426,6 +440,9 @@ class ClerkCore:
         if self.shards.coordinator.is_busy:
             self.shards.coordinator.turn(now)
         self._has_unsent_follow_ups = False
+        if self.addresses.needs_turn:
+            for address in self.addresses.rejected(now):
+                self._leave(address, now)
         messages: list[Outgoing] = []
         for session in self._active.values():
             requests, expired = session.turn(now)
@@ -437,6 +454,8 @@ class ClerkCore:
             requests, expired = self._node_calls.turn(now)
             messages += requests
             self._completed += expired
+        if self.addresses.needs_turn:
+            messages = self.addresses.screen(messages, now)
         if self._completed:
             completed += self.take_completed()
         return messages, completed
@@ -559,8 +578,17 @@ class ClerkCore:
         if 0 in self._id_ranges:
             self._completed += self._id_ranges[0].on_reply(endpoint, reply, now)
 
+    def _on_busy(self, endpoint: str, reply: Busy, now: float) -> None:
+        for key in self._session_keys(reply.region):
+            self._completed += self._sessions[key].on_reply(endpoint, reply, now)
+
     def _is_ignored(self, endpoint: str, reply: ClientReply) -> bool:
-        """Leave a server that is outdated, and believe only what it says about itself."""
+        """Leave a server that is outdated, and believe only what it says about itself.
+
+        Believe nothing from an address that may lead to another cluster.
+        """
+        if not self.addresses.admits(endpoint, reply):
+            return True
         if type(reply) is Welcome and self.lineage.on_welcome(endpoint, reply):
             for key, session in self._sessions.items():
                 if key != _SYSTEM:  # its ID may now be that of another region

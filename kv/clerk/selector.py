@@ -140,9 +140,9 @@ class ServerSelector:
     """
 
     def __init__(
-        self, endpoints: Iterable[str], calls: PendingCalls, random: Random, now: float
+        self, servers: ServerList, calls: PendingCalls, random: Random, now: float
     ) -> None:
-        self.servers = ServerList(endpoints, random)
+        self.servers = servers
         self.endpoint = self.servers.first
         self.not_before = now
         self.is_at_follower = False

@@ -1,6 +1,6 @@
 """The servers that a session knows, and the order in which it tries them."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from random import Random
 
 from .outcomes import NEVER
@@ -11,17 +11,26 @@ ENDPOINTS_MAX = 128
 class ServerList:
     """Takes turns among the known servers, and skips those that have recently failed.
 
+    Args:
+        endpoints: The servers that are known at first.
+        random: Chooses the first server.
+        translate: Returns the endpoint to use for a server's address.
+
     Attributes:
         endpoints: All known servers.
         first: The server to start with. It is random, so that clients spread out.
     """
 
-    def __init__(self, endpoints: Iterable[str], random: Random) -> None:
+    def __init__(
+        self, endpoints: Iterable[str], random: Random, translate: Callable[[str], str]
+    ) -> None:
         self.endpoints = list(dict.fromkeys(endpoints))
         assert self.endpoints
-        self.first = random.choice(self.endpoints)
+        first = random.choice(self.endpoints)
+        self.first = translate(first)
+        self._translate = translate
         self._configured = tuple(self.endpoints)
-        self._cursor = self.endpoints.index(self.first)
+        self._cursor = self.endpoints.index(first)
         self._avoid_until: dict[str, float] = {}
         self._broken_until: dict[str, float] = {}
 
@@ -56,10 +65,11 @@ class ServerList:
     def next_after(self, current: str, now: float) -> str:
         """Return the next server in turn. That is `current` only if no other is known."""
         count = len(self.endpoints)
-        order = [self.endpoints[(self._cursor + step) % count] for step in range(1, count + 1)]
+        indexes = [(self._cursor + step) % count for step in range(1, count + 1)]
+        order = [self._translate(self.endpoints[index]) for index in indexes]
         others = [endpoint for endpoint in order if endpoint != current] or order
         chosen = min(
             others, key=lambda each: (self.is_broken(each, now), self.is_avoided(each, now))
         )
-        self._cursor = self.endpoints.index(chosen)
+        self._cursor = indexes[order.index(chosen)]
         return chosen

@@ -30,6 +30,7 @@ from ...messages.client import (
     WriteResponse,
 )
 from ...messages.errors import ErrorCode
+from .addresses import Outgoing
 from .decisions import BackOff, Decision, GiveUp, Greet, Probe, Reason, Resend, Switch
 from .flow_control import FlowControl
 from .handshake import Handshake, Phase
@@ -38,6 +39,7 @@ from .outcomes import NEVER, Completion
 from .reactions import Reaction, rule_for
 from .reads import ReadQueue
 from .selector import CHECK_S, ServerSelector
+from .servers import ServerList
 from .subscriptions import REFUSALS, Subscriptions
 from .waits import Wait
 from .writer import CALLS_MAX, Writer
@@ -58,9 +60,6 @@ _SEALED = ErrorCode.REGION_SEALED, 0
 After a region recovery, its revision may be lower than one that the client has seen.
 """
 
-Outgoing = tuple[str, ClientRequest]
-"""A message and the host:port to send it to."""
-
 
 class Observer:
     """Receives events that are worth logging. This base class ignores them."""
@@ -80,6 +79,7 @@ class SharedState(NamedTuple):
     watch_check_s: float
     check_route: Callable[[int, float], None]  # takes the region and the time
     members_listed_at: Callable[[], float]  # when any session last received the list of members
+    translate: Callable[[str], str]  # returns the endpoint to use for an address
     restore_fingerprint: int  # of the backup that this client restores, or 0
 
 
@@ -108,7 +108,8 @@ class RegionSession:
         self._region = region
         self._shared = shared
         self._completed: list[Completion] = []  # until the current method returns
-        self._selector = ServerSelector(endpoints, self, random, now)
+        servers = ServerList(endpoints, random, shared.translate)
+        self._selector = ServerSelector(servers, self, random, now)
         self._handshake = Handshake(self._hello, shared.authenticator)
         self._writer = Writer(region, random, now, shared.restore_fingerprint)
         self.writes = self._writer.queue

@@ -9,6 +9,7 @@ from ....client import Encryption, ListedMember, Status
 from ....client.admin.monitor import ClusterMonitor
 from ....client.admin.revisions import SHORT_CLOCK
 from ....config import NodeAddress
+from ....kv.clerk.addresses import Origin
 from ..calls import CallFailed, Context
 from ..composite import encode_header
 from ..protobuf.etcdserverpb_pb2 import ResponseHeader
@@ -66,7 +67,10 @@ class ClusterView:
         self.client_url = client_url
         self.own = own
         self._on_leader_lost: set[Callable[[CallFailed], None]] = set()
-        self._monitor = ClusterMonitor("", tuple(nodes), None, encryption, with_counters=True)
+        origin = None if own else Origin(tuple(node.client for node in nodes))
+        self._monitor = ClusterMonitor(
+            "", tuple(nodes), None, encryption, with_counters=True, origin=origin
+        )
         self._monitor.poller.interval_s = POLL_INTERVAL_S
         self._status = self._monitor.status()
         self._updated = asyncio.Event()  # pulsed after each update

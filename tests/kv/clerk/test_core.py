@@ -656,15 +656,15 @@ def test_each_region_has_its_own_leader_session_and_revision():
 
 
 def test_a_request_for_one_node_is_retried_there_until_its_deadline(client):
-    client.core.request("status", NodeRequest("z", StatusRequest), 1.0)
-    assert client.turn_types() == [("z", StatusRequest)]
-    client.core.on_unreachable("z", client.now)
+    client.core.request("status", NodeRequest("c", StatusRequest), 1.0)
+    assert client.turn_types() == [("c", StatusRequest)]
+    client.core.on_unreachable("c", client.now)
     assert client.turn() == []
-    assert client.turn_types(0.1) == [("z", StatusRequest)]
+    assert client.turn_types(0.1) == [("c", StatusRequest)]
     client.turn(1.0)
 
     assert client.completed == [("status", Failed(ErrorCode.UNAVAILABLE))]
-    assert client.core.take_unresponsive() == {"z"}
+    assert client.core.take_unresponsive() == {"c"}
 
 
 def test_a_busy_server_restarts_only_the_timeouts_that_allow_it(client):
