@@ -19,7 +19,7 @@ PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 SERIAL_TESTS := $(BIN)/python -m pytest --tier=serial
 
 .PHONY: help env up test sim generate lint coverage docs check check-all exhaustive wheel dist clean
-.PHONY: always test-without-linux bench needs-go etcd-reference compat
+.PHONY: always test-without-linux test-hidden-addresses bench needs-go etcd-reference compat
 
 help:
 	@echo 'make up        Install into .venv and run a three-node cluster'
@@ -35,6 +35,7 @@ help:
 	@echo 'make check-all Run check, then the mutants, long simulations, fault matrices and benchmarks'
 	@echo 'make exhaustive  Run only the tests that check-all adds to check'
 	@echo 'make test-without-linux  Run the fast tests without /proc and the calls that macOS lacks'
+	@echo 'make test-hidden-addresses  Run the tests of watches and recipes as through published ports'
 	@echo 'make wheel     Build a wheel into build/wheel'
 	@echo 'make dist      Build and check the packages, the chart, the release notes and the site; needs Helm'
 	@echo 'make etcd-reference  Build etcd 3.7 and its tools into build/reference; needs Go'
@@ -73,6 +74,9 @@ test: $(TESTERS)
 test-without-linux: $(TESTERS)
 	@$(BIN)/python -m tests.support.without_linux $(PYTEST)
 
+test-hidden-addresses: $(TESTERS)
+	@$(PYTEST) --hide-addresses tests/client/test_watches.py tests/recipes
+
 bench: $(CHARTS)
 	@$(BIN)/python -m kvorum.bench.quick
 
@@ -104,7 +108,7 @@ docs: env
 check: test lint docs coverage
 	@$(PYTEST) --tier=slow
 
-check-all: test lint docs coverage test-without-linux $(REFERENCE)
+check-all: test lint docs coverage test-without-linux test-hidden-addresses $(REFERENCE)
 	@bash .ci/newest-python
 	@$(SERIAL_TESTS)
 	@$(PYTEST) --tier=slow --tier=exhaustive --seeds=$(SEEDS)

@@ -7,7 +7,7 @@ import os
 import signal
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import chdir
+from contextlib import chdir, nullcontext
 from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -30,6 +30,7 @@ from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
 from kvorum.host.internal_errors import COPY_VARIABLE  # noqa: E402
 from kvorum.platforms.descriptors import raise_descriptor_limit  # noqa: E402
 from tests import RESERVATIONS, ROOT  # noqa: E402
+from tests.support.hidden_addresses import hidden_addresses  # noqa: E402
 from tests.support.workers import worker_count  # noqa: E402
 
 # The processes that tests start import `kvorum` and `tests` from this checkout.
@@ -97,6 +98,12 @@ def _forbid_default_ports() -> Iterator[None]:
     assert not attempts, "the test connected to a default port: use tests/support/ports.py"
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _hide_addresses(pytestconfig: pytest.Config) -> Iterator[None]:
+    with hidden_addresses() if pytestconfig.getoption("--hide-addresses") else nullcontext():
+        yield
+
+
 @pytest.fixture
 def caplog(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
     """Exclude the records of earlier tests, which the clerk's log thread may still be handling."""
@@ -132,6 +139,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--slow", action="store_true", help="run every tier")
     group.addoption("--seeds", type=int, default=300, help="number of simulation seeds to run")
     group.addoption("--upgrade-from", metavar="COMMIT", help="the old version in the upgrade test")
+    group.addoption(
+        "--hide-addresses", action="store_true", help="reach the nodes as through published ports"
+    )
     group.addoption("--rewrite", action="store_true", help="update the scenarios' expected output")
 
 

@@ -1,0 +1,74 @@
+"""A TCP proxy whose connections can get stuck, as when it loses its own ones unnoticed."""
+
+import socket
+import threading
+from contextlib import suppress
+from typing import Self
+
+from kvorum.config import split_endpoint
+
+
+class Relay:
+    """Forwards the connections to a loopback port to `target`. Use it as a context manager.
+
+    Attributes:
+        endpoint: Where it listens.
+        accepted: How many connections it has accepted.
+    """
+
+    def __init__(self, target: str, port: int = 0) -> None:
+        host, target_port = split_endpoint(target)
+        self._target = host, int(target_port)
+        self._listener = socket.create_server(("127.0.0.1", port))
+        self.endpoint = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        self.accepted = 0
+        self._stuck_through = 0  # the connections up to this number forward nothing
+        self._sockets: list[socket.socket] = []
+        self._acceptor = threading.Thread(target=self._accept, daemon=True)
+        self._acceptor.start()
+
+    def get_stuck(self) -> None:
+        """Keep the existing connections open, but drop their data. New connections work."""
+        self._stuck_through = self.accepted
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _close(self._listener)
+        self._acceptor.join()
+        for each in self._sockets:
+            _close(each)
+
+    def _accept(self) -> None:
+        with suppress(OSError):
+            while True:
+                near, _ = self._listener.accept()
+                self.accepted += 1
+                self._connect(near, self.accepted)
+
+    def _connect(self, near: socket.socket, number: int) -> None:
+        try:
+            far = socket.create_connection(self._target)
+        except OSError:
+            near.close()
+            return
+        self._sockets += near, far
+        for source, sink in (near, far), (far, near):
+            threading.Thread(target=self._copy, args=(source, sink, number), daemon=True).start()
+
+    def _copy(self, source: socket.socket, sink: socket.socket, number: int) -> None:
+        with suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(65_536):
+                if number > self._stuck_through:
+                    sink.sendall(data)
+        if number > self._stuck_through:
+            with suppress(OSError):
+                sink.shutdown(socket.SHUT_RDWR)
+
+
+def _close(connection: socket.socket) -> None:
+    with suppress(OSError):
+        connection.shutdown(socket.SHUT_RDWR)  # wakes the thread that is blocked on it
+    connection.close()
