@@ -20,6 +20,8 @@ from ..client import (
     Unavailable,
     op,
 )
+from ..client._sync.link import perform
+from ..client.admin.nodes import read_origin
 from ..client.bulk import STALL_S, BulkClerk, OnWait
 from ..kv.clerk.op.admin import backup_list, list_regions, record_backup, remember_backup
 from ..kv.clerk.op.pagination import Paginator
@@ -137,7 +139,7 @@ class Backup:
         node = next(iter(nodes.values()))
         self.header = header._replace(cluster_id=node.cluster_id, cluster=node.cluster)
         followers = [address for address, status in nodes.items() if status.role == "follower"]
-        self._target = clerk.target.starting_at(followers or nodes)
+        self._target = clerk.target.starting_at(followers or nodes, perform(clerk, read_origin()))
         self._is_fast = fast
         self._lease_ttls_ms: dict[int, int] = {}
 

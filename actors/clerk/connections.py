@@ -38,7 +38,6 @@ from ...messages.client import (
     ErrorResponse,
     Forward,
     Hello,
-    ListedMember,
     Login,
     MemberList,
     Status,
@@ -146,17 +145,15 @@ class Target(NamedTuple):
     name: str = ""  # replaces the program's name in `kvorum top`
     origin: Origin | None = None  # None if the user gave `endpoints`
 
-    def starting_at(
-        self, endpoints: Iterable[str], members: Iterable[ListedMember] = ()
-    ) -> "Target":
+    def starting_at(self, endpoints: Iterable[str], known: Origin | None) -> "Target":
         """Return a target that starts at addresses that were learned from the cluster.
 
-        It keeps the user's endpoints, because the learned ones may not work from here. See `Origin`
-        for `members`.
+        It keeps the user's endpoints, because the learned ones may not work from here. `known` is
+        the origin of the clerk or the monitor that has learned them.
         """
-        origin = self.origin or Origin(tuple(self.endpoints))
-        members = tuple(members) or origin.members
-        return self._replace(endpoints=list(endpoints), origin=Origin(origin.given, members))
+        own = self.origin or Origin(tuple(self.endpoints))
+        origin = known._replace(given=own.given) if known else own
+        return self._replace(endpoints=list(endpoints), origin=origin)
 
 
 def check_public_key(target: Target, make_error: ErrorFactory) -> None:
@@ -437,14 +434,22 @@ class Connections:
         return connection is not None and connection.is_protocol_in_doubt
 
     def is_accepted(self, endpoint: str) -> bool:
-        """Return whether a server has accepted the connection, even if it has sent nothing."""
+        """Return whether a server has accepted the connection, even if it has sent nothing.
+
+        A given endpoint that has not answered yet counts for every server that it may lead to.
+        """
+        now = monotonic()
         connection = self._connection_to(endpoint)
-        return connection is not None and connection.is_accepted(monotonic())
+        if connection and connection.is_accepted(now):
+            return True
+        candidates = map(self._by_endpoint.get, self.core.addresses.candidates(endpoint))
+        unidentified = [each for each in candidates if each and each.received_at == -NEVER]
+        return any(each.is_accepted(now) for each in unidentified)
 
     def _connection_to(self, address: str) -> Connection | None:
         addresses = self.core.addresses
         endpoint = addresses.translate(address)
-        return None if addresses.is_foreign(endpoint) else self._by_endpoint.get(endpoint)
+        return None if addresses.is_rejected(endpoint) else self._by_endpoint.get(endpoint)
 
     def disconnect(self, endpoint: str) -> None:
         """Close the connection to a server, if there is one. The next message opens a new one."""

@@ -93,7 +93,7 @@ class Diagnosis(NamedTuple):
             outcome = outcome._replace(code=code)
             if outcome.region:
                 details += f", for region {outcome.region} (see `kvorum region list`)"
-            if not is_direct and self._is_leader_unreachable():
+            if self._is_leader_unreachable(request):
                 details += _HIDDEN_LEADER.format(self.core.addresses.leader)
         elif outcome.code in (ErrorCode.BAD_VERSION, ErrorCode.UNSUPPORTED):
             details = "; ".join(filter(None, map(self._incompatibility, self._used(request)))) or (
@@ -114,13 +114,15 @@ class Diagnosis(NamedTuple):
         connection = self.connections.get(endpoint)
         return connection.incompatibility() if connection else ""
 
-    def _is_leader_unreachable(self) -> bool:
+    def _is_leader_unreachable(self, request: Request[Any] | NodeRequest[Any]) -> bool:
         addresses = self.core.addresses
+        if isinstance(request, NodeRequest) and request.endpoint != addresses.leader:
+            return False
         endpoint = addresses.translate(addresses.leader)
         connection = self.connections.get(endpoint)
         if connection is None:  # a client that needs no leader has not tried it
             return bool(endpoint) and self._lacks_key(endpoint)
-        return not connection.is_up or addresses.is_foreign(endpoint)
+        return not connection.is_up or addresses.is_rejected(endpoint)
 
     def _used(self, request: Request[Any] | NodeRequest[Any]) -> list[str]:
         if isinstance(request, NodeRequest):
@@ -157,9 +159,9 @@ class Diagnosis(NamedTuple):
             elif not (connection and connection.is_up):
                 code = self.faults.get(endpoint, ErrorCode.UNREACHABLE)
                 state = _STATES.get(code, "handshake failed")
-            elif self.core.addresses.is_foreign(endpoint):
+            elif self.core.addresses.is_rejected(endpoint):
                 code = ErrorCode.UNREACHABLE
-                state = "skipped: it belongs to another cluster"
+                state = "skipped: it may belong to another cluster"
             elif incompatibility := connection.incompatibility():
                 code = ErrorCode.BAD_VERSION
                 state = incompatibility.removeprefix(f"{endpoint} ")

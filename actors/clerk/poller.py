@@ -180,6 +180,11 @@ class StatusPoller:
         )
         self._is_closed = False
 
+    @property
+    def origin(self) -> Origin:
+        """What a clerk inherits if it starts at one of the polled nodes."""
+        return self._connections.core.addresses.origin
+
     def set_endpoints(self, endpoints: Mapping[str, str]) -> None:
         """Replace the nodes to poll. A node's last status is kept if its address is unchanged."""
         for endpoint in endpoints.values():

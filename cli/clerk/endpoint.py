@@ -7,6 +7,8 @@ from contextlib import suppress
 import click
 
 from ...client import Clerk, KvorumError, PermissionDenied, Target, op
+from ...client._sync.link import perform
+from ...client.admin.nodes import read_origin
 from ..commands import Group
 from ..output import ExitCode
 from .admin import print_status
@@ -55,13 +57,13 @@ def _target(clerk: Clerk, *, cluster: bool) -> Target:
     """Return a target whose endpoints are those to check."""
     if not cluster:
         return clerk.target
-    members = clerk.admin.members()
-    return clerk.target.starting_at((each.client for each in members if each.client), members)
+    addresses = [member.client for member in clerk.admin.members() if member.client]
+    return clerk.target.starting_at(addresses, perform(clerk, read_origin()))
 
 
 def _check(session: CliSession, target: Target, address: str) -> Result:
     started, problem = time.monotonic(), ""
-    target = target.starting_at([address])._replace(space=b"")
+    target = target.starting_at([address], target.origin)._replace(space=b"")
     with Clerk(target, timeout=session.timeout) as clerk:
         try:
             # The read alone is not enough, because the client could fail over to another node.

@@ -70,7 +70,7 @@ def doctor(
         load = check_load(survey, target)  # first, or it would name the search for jobs
         jobs = []
         if survey.leader:
-            jobs = check_jobs(target.starting_at([survey.leader.endpoint]))
+            jobs = check_jobs(target.starting_at([survey.leader.endpoint], survey.origin))
     findings = diagnose(survey, backup_age) + load + jobs
     counts = Counter(finding.result for finding in findings)
     warnings = counts[Result.WARNING]

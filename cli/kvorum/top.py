@@ -100,8 +100,7 @@ def top(
 
 def _connect(target: Target, monitor: ClusterMonitor, timeout: float) -> Clerk:
     """Return a clerk that knows the members, whose addresses it is going to be asked to use."""
-    members = monitor.read().listed.values()
-    return Clerk(target.starting_at(target.endpoints, members), timeout=timeout)
+    return Clerk(target.starting_at(target.endpoints, monitor.read().origin), timeout=timeout)
 
 
 def _read(

@@ -11,7 +11,7 @@ from ...config import NodeAddress, split_endpoint
 from ...host.members_file import KnownMembers, Nodes
 from ...kv.clerk.addresses import Origin
 from ...messages.access import Credentials
-from ...messages.client import ListedMember, Status
+from ...messages.client import ROLES, ListedMember, Status
 from ...messages.health import NOT_REPORTED, NodeHealth
 from ...messages.hello import DAMAGED_ROLE, MemberStage
 from ...messages.supervisor import SERVING_STATES, ChildState, Processes
@@ -120,6 +120,7 @@ class ClusterStatus(NamedTuple):
     configured: Nodes = ()  # empty without a config
     listed_index: int = 0  # the applied index of the node that `listed` is from
     unreachable_leader: NodeStatus | None = None  # others follow it, but it cannot be connected to
+    origin: Origin | None = None  # for `Target.starting_at`
 
     @property
     def zones(self) -> dict[int, str]:
@@ -352,6 +353,7 @@ class ClusterMonitor:
         has_config: Whether `nodes` come from a config, and so have their peer ports.
         timeout_s: How long a node that accepts the connection may take; see `StatusPoller`.
         origin: The user's endpoints, if the members' own addresses may not work from here.
+        pinned: The IDs of those `nodes` that are never polled at their advertised address instead.
 
     Attributes:
         known: The changes of the membership, including those that polling has discovered.
@@ -370,6 +372,7 @@ class ClusterMonitor:
         has_config: bool = True,
         timeout_s: float = 0,
         origin: Origin | None = None,
+        pinned: Container[int] = (),
     ) -> None:
         self.known = known or KnownMembers("")
         self.poller = StatusPoller(
@@ -384,6 +387,7 @@ class ClusterMonitor:
         self._name = name
         self._configured = self._nodes = nodes
         self._has_config = has_config
+        self._pinned = {node.node_id: node for node in nodes if node.node_id in pinned}
         self._encryption = encryption
         self._newest: dict[str, int] = {}  # the index of the member list in use, by cluster ID
         self._unconfigured: dict[int, NodeAddress] = {}
@@ -432,6 +436,7 @@ class ClusterMonitor:
             {node.node_id: node for node in (*self.known.removed, *self.known.nodes(configured))},
             configured,
             index,
+            origin=self.poller.origin._replace(members=members),
         )
         return status._replace(unreachable_leader=self._track_missing_leader(status))
 
@@ -558,6 +563,7 @@ class ClusterMonitor:
 
     def _update_endpoints(self) -> None:
         nodes = self.known._replace(removed=()).nodes(self._configured)
+        nodes = tuple(self._pinned.get(node.node_id, node) for node in nodes)
         ids = {node.node_id for node in nodes}
         nodes += tuple(node for node in self._unconfigured.values() if node.node_id not in ids)
         self._nodes = nodes if self._has_config else tuple(sorted(nodes, key=lambda n: n.node_id))
@@ -640,6 +646,8 @@ def monitor_of(
     known = KnownMembers(cluster_id)
     foreign = {address.client for status, address in seen if status.cluster_id != cluster_id}
     given = tuple(node.endpoint for node in nodes if node.endpoint not in foreign)
+    # A node that waits to join sends no Welcome, so its advertised address cannot be translated.
+    waiting = {status.node for status, _ in seen if status.role not in ROLES}
     return ClusterMonitor(
         name,
         addresses,
@@ -649,6 +657,7 @@ def monitor_of(
         has_config=False,
         timeout_s=timeout_s,
         origin=Origin(given),
+        pinned=waiting,
     )
 
 

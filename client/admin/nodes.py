@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from ...kv.clerk import op
+from ...kv.clerk.addresses import Origin
 from ...kv.clerk.admin import UNREACHABLE_S, NodeRequest
 from ...kv.clerk.op.values import Duration
 from ...messages import client as wire
@@ -46,6 +47,12 @@ def read_statuses(
             if endpoint != address and statuses.get(endpoint):
                 del statuses[address]
     return statuses
+
+
+def read_origin() -> ClientProcedure[Origin | None]:
+    """Return what the clerk knows of its cluster, for `Target.starting_at`. This sends nothing."""
+    core = (yield from current_transport()).core
+    return core.addresses.origin if core else None
 
 
 def read_raft_view(

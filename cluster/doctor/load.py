@@ -28,7 +28,8 @@ def check_load(survey: Survey, target: Target) -> list[Finding]:
     nodes = [node for node in survey.nodes if node.health.busy_percent is not None]
     if not nodes:
         return [Finding(CHECK, CLUSTER, SKIPPED, "no node is serving")]
-    workloads = _read_if_allowed(target.starting_at(node.endpoint for node in nodes))
+    endpoints = [node.endpoint for node in nodes]
+    workloads = _read_if_allowed(target.starting_at(endpoints, survey.origin))
     findings = []
     percents = [node.health.busy_percent or 0 for node in nodes]
     for node, percent in zip(nodes, percents, strict=True):

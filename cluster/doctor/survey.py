@@ -13,6 +13,7 @@ from ...client import Target
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
 from ...client.target import TIMEOUT_S, operator_target
 from ...config import Config, NodeAddress, is_loopback
+from ...kv.clerk.addresses import Origin
 from ...messages.health import NOT_REPORTED, NodeHealth, RegionsReport, health_of
 from ...net.addresses import is_free, is_local
 from ...net.curve import configured_encryption
@@ -60,6 +61,10 @@ class Survey:
     syncs_ms: list[float] | OSError | None = None  # on this host
     has_slow_encryption: bool = False  # on this host
     status: ClusterStatus | None = None
+
+    @property
+    def origin(self) -> Origin | None:
+        return self.status.origin if self.status else None
 
     @property
     def leader_health(self) -> NodeHealth:
@@ -150,7 +155,8 @@ def _survey(status: ClusterStatus, target: Target, timeout_s: float) -> Survey:
         node for node in status.statuses.keys() - {status.leader} if status.is_member(node)
     ]
     if survey.leader and followers:
-        leader = target.starting_at([survey.leader.endpoint])._replace(credentials=None)
+        anonymous = target._replace(credentials=None)
+        leader = anonymous.starting_at([survey.leader.endpoint], status.origin)
         survey.heartbeats_ms = heartbeat_times_ms(leader, followers, timeout_s)
     return survey
 

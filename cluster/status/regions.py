@@ -287,7 +287,7 @@ class RegionReader:
         if self._clerk is None or self._target is None or self._target.endpoints != endpoints:
             self.__exit__()
             target = self._target or self._new_target()
-            self._target = target.starting_at(endpoints, members.listed.values())
+            self._target = target.starting_at(endpoints, members.origin)
             self._clerk = Clerk(self._target, timeout=self._timeout_s)
         return self._clerk
 

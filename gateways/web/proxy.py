@@ -15,7 +15,7 @@ from functools import partial
 from ...client import AsyncClerk, Target, Unavailable
 from ...client.admin.monitor import identify, monitor_of
 from ...config import Config, WebSettings, join_endpoint
-from ...messages.client import ListedMember
+from ...kv.clerk.addresses import Origin
 from ...platforms.signals import stop_signals
 from ..http import HttpRequest, HttpResponse, HttpServer
 from .security import SECURITY_HEADERS, allowed_hosts, check_origin
@@ -33,10 +33,10 @@ async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str
     """
     async with AsyncClerk(target) as clerk:
         await clerk.spaces(consistency="stale")  # needs a login, but no permission and no quorum
-        config, cluster_id, members = await asyncio.to_thread(_discover, target)
+        config, cluster_id, origin = await asyncio.to_thread(_discover, target)
         login = clerk._credentials  # noqa: SLF001 - not for applications
         given = Target(target.endpoints, login, target.encryption)
-        target = given.starting_at((node.client for node in config.nodes), members)
+        target = given.starting_at((node.client for node in config.nodes), origin)
     host, port, *_ = listener.getsockname()
     token, stopped = secrets.token_urlsafe(), asyncio.Event()
     for number in stop_signals():
@@ -48,15 +48,15 @@ async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str
         await stopped.wait()
 
 
-def _discover(target: Target) -> tuple[Config, str, list[ListedMember]]:
-    """Return the cluster's name and members as a configuration, its ID, and its member list."""
+def _discover(target: Target) -> tuple[Config, str, Origin | None]:
+    """Return the cluster's name and members as a configuration, its ID, and the origin."""
     with monitor_of(identify(target.endpoints, target.encryption), target.encryption) as monitor:
         status = monitor.read()
     nodes = tuple(node.address for node in status.members)
     if not nodes:
         raise Unavailable("no node reported its status in time: try again")
     config = Config(status.name, nodes=nodes, web=WebSettings(access="none"))
-    return config, monitor.known.cluster_id, list(status.listed.values())
+    return config, monitor.known.cluster_id, status.origin
 
 
 async def _handle(

@@ -43,6 +43,9 @@ SURVEY_RETRY_S = 0.05
 CONFIRMATION_S = 1.0
 """How long requests wait for an address to be confirmed, before it counts as failed."""
 
+_NO_LINEAGE = -1
+"""What an address has shown if it refuses a Hello, as a node does while it waits to join."""
+
 _REDIRECTS = ErrorCode.NOT_LEADER, ErrorCode.REGION_NOT_FOUND
 
 Outgoing = tuple[str, ClientRequest]
@@ -52,14 +55,18 @@ Outgoing = tuple[str, ClientRequest]
 class Origin(NamedTuple):
     """What a client inherits if it starts at addresses that another client has found.
 
+    With the members and the lineage, it can use those addresses even if the given endpoints have
+    failed meanwhile.
+
     Attributes:
         given: The endpoints that the user gave.
-        members: The cluster's members, if they are known. A client that may start after the given
-            endpoints have failed needs them, to tell whether the cluster runs on this machine.
+        members: The latest member list, if any.
+        lineage: The lineage that a given endpoint has last shown, if any.
     """
 
     given: tuple[str, ...]
     members: tuple[ListedMember, ...] = ()
+    lineage: int | None = None
 
 
 @dataclass(slots=True)
@@ -80,14 +87,16 @@ class AddressBook:
         request_id: The ID for the book's own requests.
 
     Attributes:
+        origin: What this client knows, for those that are derived from it. Any thread may read it.
         unconfirmed: The addresses that must get nothing but a Hello.
-        needs_turn: Whether the next turn must call `rejected` and `screen`.
+        needs_turn: Whether the next turn must call `unconfirmable` and `screen`.
         leader: The advertised address of the leader that the latest Welcome has named, or "".
     """
 
     def __init__(self, endpoints: Iterable[str], origin: Origin | None, request_id: int) -> None:
         endpoints = tuple(endpoints)
-        given, members = origin or Origin(endpoints)
+        self.origin = origin or Origin(endpoints)
+        given = self.origin.given
         self.unconfirmed: set[str] = set()
         self.needs_turn = False
         self.leader = ""
@@ -101,12 +110,11 @@ class AddressBook:
         self._sought: set[str] = set()  # the addresses for which the next turn starts a survey
         self._survey_at = dict.fromkeys(given, -NEVER)
 
-        self._lineage: int | None = None  # the one that a given endpoint has last shown
         self._shown: dict[str, int] = {}  # the lineage on each learned address's connection
         self._confirmations: dict[str, _Confirmation] = {}
 
         self._learn(endpoint for endpoint in endpoints if endpoint not in given)
-        self._on_members(members)
+        self._on_members(self.origin.members)
 
     def translate(self, address: str) -> str:
         """Return the endpoint to use for an address, which is usually that address itself."""
@@ -120,9 +128,16 @@ class AddressBook:
         """Return the ID of the node that advertises an address, or 0 if that is unknown."""
         return self._advertised_by.get(address, 0)
 
-    def is_foreign(self, address: str) -> bool:
-        """Return whether an address is known to lead to another cluster."""
-        return address in self.unconfirmed and address in self._shown and self._lineage is not None
+    def is_rejected(self, address: str) -> bool:
+        """Return whether an unconfirmed address has answered, but not with the right lineage."""
+        has_answered = address in self._shown and self.origin.lineage is not None
+        return has_answered and address in self.unconfirmed
+
+    def candidates(self, address: str) -> list[str]:
+        """Return the given endpoints that a survey may still find to replace an address."""
+        if address not in self._failed or not self._may_be_advertised(address):
+            return []
+        return [each for each in self._aliases() if each not in self._answered_by]
 
     # Events from the connections
 
@@ -149,6 +164,8 @@ class AddressBook:
         """Note the lineage in a Welcome, and return whether the sender may be believed."""
         if type(reply) is Welcome:
             self._on_lineage(endpoint, reply.lineage)
+        elif endpoint in self._confirmations:
+            self._shown.setdefault(endpoint, _NO_LINEAGE)
         if confirmation := self._confirmations.get(endpoint):
             confirmation.is_answered = True
         return endpoint not in self.unconfirmed
@@ -175,11 +192,11 @@ class AddressBook:
 
     # Turns
 
-    def rejected(self, now: float) -> list[str]:
+    def unconfirmable(self, now: float) -> list[str]:
         """Return the addresses whose confirmation has failed. Report each one to `on_failed`."""
         failed = []
         for address, confirmation in self._confirmations.items():
-            is_decided = confirmation.is_answered and self._lineage is not None
+            is_decided = confirmation.is_answered and self.origin.lineage is not None
             if address in self.unconfirmed and (is_decided or now >= confirmation.deadline):
                 failed.append(address)
         return failed
@@ -192,7 +209,7 @@ class AddressBook:
                 outgoing += self._hold(endpoint, message, now)
             else:
                 outgoing.append((endpoint, message))
-        if self._lineage is None:
+        if self.origin.lineage is None:
             self._sought.update(self._confirmations)
         if self._sought:
             outgoing += self._survey(now)
@@ -205,7 +222,8 @@ class AddressBook:
         self._learned.update(addresses)
         self._update_unconfirmed()
 
-    def _on_members(self, members: Iterable[ListedMember]) -> None:
+    def _on_members(self, members: tuple[ListedMember, ...]) -> None:
+        self.origin = self.origin._replace(members=members or self.origin.members)
         current = [member for member in members if member.client and member.kind != "removed"]
         self._advertised_by |= {member.client: member.node for member in current}
         if not self._learned.issuperset(self._advertised_by):
@@ -216,29 +234,27 @@ class AddressBook:
             return endpoint in self._advertised_by
         return endpoint in self._learned or not self._advertised_by
 
+    def _aliases(self) -> list[str]:
+        """Return the given endpoints that are not advertised, and so may lead to any node."""
+        return [each for each in self._given if each not in self._advertised_by]
+
     def _survey(self, now: float) -> list[Outgoing]:
         sought, self._sought = self._sought, set()
-        needs_members = not sought.issubset(self._advertised_by)
         needs_lineage = not sought.isdisjoint(self.unconfirmed)
         outgoing: list[Outgoing] = []
-        for endpoint in self._given:
-            requests: list[ClientRequest] = []
-            # An endpoint that is itself advertised cannot stand for another node.
-            if needs_lineage or endpoint not in self._advertised_by:
-                requests.append(Hello(self._request_id, VERSION))
-            if needs_members:
-                requests.append(MembersRequest(self._request_id))
-            if requests and now >= self._survey_at[endpoint]:
+        for endpoint in self._given if needs_lineage else self._aliases():
+            if now >= self._survey_at[endpoint]:
                 self._survey_at[endpoint] = now + SURVEY_S
-                outgoing += [(endpoint, request) for request in requests]
+                outgoing.append((endpoint, Hello(self._request_id, VERSION)))
+                outgoing.append((endpoint, MembersRequest(self._request_id)))
         return outgoing
 
     # Confirmation
 
     def _on_lineage(self, endpoint: str, lineage: int) -> None:
         if endpoint in self._given:
-            has_changed = lineage != self._lineage
-            self._lineage = lineage
+            has_changed = lineage != self.origin.lineage
+            self.origin = self.origin._replace(lineage=lineage)
         else:
             has_changed = lineage != self._shown.get(endpoint)
             self._shown[endpoint] = lineage
@@ -247,7 +263,7 @@ class AddressBook:
 
     def _update_unconfirmed(self) -> None:
         suspects = set() if self._is_cluster_local() else self._learned.difference(self._given)
-        confirmed = {each for each, lineage in self._shown.items() if lineage == self._lineage}
+        confirmed = {each for each, shown in self._shown.items() if shown == self.origin.lineage}
         self.unconfirmed = set(filter(_is_loopback_endpoint, suspects - confirmed))
         self.needs_turn |= bool(self.unconfirmed)
 
@@ -266,7 +282,7 @@ class AddressBook:
             return []
         confirmation = self._confirmations[address] = _Confirmation(now + CONFIRMATION_S)
         is_system_hello = type(message) is Hello and message.region == SYSTEM_REGION
-        if is_system_hello and self._lineage is not None:
+        if is_system_hello and self.origin.lineage is not None:
             return [(address, message)]  # its Welcome confirms the address, and is then believed
         confirmation.held.append(message)
         return [(address, Hello(self._request_id, VERSION))]

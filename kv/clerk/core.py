@@ -441,7 +441,7 @@ class ClerkCore:
             self.shards.coordinator.turn(now)
         self._has_unsent_follow_ups = False
         if self.addresses.needs_turn:
-            for address in self.addresses.rejected(now):
+            for address in self.addresses.unconfirmable(now):
                 self._leave(address, now)
         messages: list[Outgoing] = []
         for session in self._active.values():

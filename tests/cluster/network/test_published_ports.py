@@ -4,11 +4,13 @@ import json
 import socket
 import threading
 from contextlib import ExitStack
+from io import BytesIO
 
 import pytest
 import zmq
 
 from kvorum import AsyncClerk, Clerk, Cluster, ErrorCode, KvorumError, Unavailable, op
+from kvorum.backup.create import Backup
 from kvorum.backup.file import BackupReader
 from kvorum.config import split_endpoint
 from kvorum.messages.client import ErrorResponse, Hello
@@ -119,7 +121,7 @@ def test_a_tunnel_does_not_lead_into_a_local_cluster_with_the_same_ports(forward
             remote.run(KVORUM, "backup", "create", "backup.kvorum", endpoints=[tunnel.endpoint])
             status = remote.run(CLERK, "endpoint", "status", "--cluster", "--json")
             assert db.admin.status(remote.advertised[0], timeout=DEADLINE_S).cluster_id != local_id
-        with pytest.raises(Unavailable, match="it belongs to another cluster"):
+        with pytest.raises(Unavailable, match="it may belong to another cluster"):
             db.get("key", timeout=3)
 
         assert local_db.get("key") == b"local"
@@ -127,6 +129,14 @@ def test_a_tunnel_does_not_lead_into_a_local_cluster_with_the_same_ports(forward
     with (remote.directory / "backup.kvorum").open("rb") as file:
         blocks = BackupReader(file).entries_in(b"", b"key", b"kez")
         assert [entry.value for block in blocks for entry in block] == [b"remote"]
+
+
+def test_a_backup_survives_the_loss_of_the_only_given_node():
+    with Cluster(3) as cluster, Clerk(cluster.endpoints[0], timeout=DEADLINE_S) as db:
+        db.put("key", "value")
+        backup = Backup(db)
+        cluster.kill("node1")
+        assert backup.write(BytesIO(), lambda _: None).keys == 1
 
 
 def test_a_local_node_of_another_version_gets_only_hellos_and_fails_no_call(forwarded):

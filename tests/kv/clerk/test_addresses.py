@@ -175,6 +175,16 @@ def test_a_request_for_one_node_is_translated_even_as_the_first_call(hidden):
     assert [client.ask(address) for address in NAMES] == ["remote 1", "remote 2", "remote 3"]
 
 
+def test_an_address_is_translated_after_another_node_has_taken_it_over(hidden):
+    client = Client(PUBLISHED, hidden.at(PUBLISHED))
+    assert client.ask(NAMES[0]) == "remote 1"
+    client.disconnect(PUBLISHED[0])
+    hidden.advertised = ("gone:7101", *NAMES[1:], NAMES[0])
+    client.routes[PUBLISHED[0]] = hidden, 4
+
+    assert client.ask(NAMES[0]) == "remote 4"
+
+
 def test_a_derived_client_starts_at_the_nodes_that_it_was_told(hidden, seed):
     client = Client(NAMES[1:], hidden.at(PUBLISHED), Origin(PUBLISHED), seed)
     assert client.get(STALE) in ("remote 2", "remote 3")
@@ -300,9 +310,11 @@ def test_a_local_client_follows_a_recovery_to_a_learned_address(local, given, se
     assert client.get() == "recovered 3"
 
 
-def test_a_derived_client_that_knows_the_members_needs_no_local_given_endpoint(local):
-    routes = {LOOPBACK[1]: (local, 2)}
-    client = Client(LOOPBACK[1:2], routes, Origin(LOOPBACK[:1], local.members))
+@pytest.mark.parametrize("given", [LOOPBACK[0], BALANCER])
+def test_a_derived_client_works_after_the_given_endpoint_has_failed(local, given):
+    parent = Client([given], {given: (local, 1)})
+    parent.get(STALE)
+    client = Client(LOOPBACK[1:2], {LOOPBACK[1]: (local, 2)}, parent.core.addresses.origin)
     assert client.get(STALE) == "local 2"
 
 
