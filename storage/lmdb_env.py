@@ -25,6 +25,9 @@ from .page_finder import PageFinder
 from .progress import report_progress
 
 READERS_MAX = 126
+LOCK_BYTES = 128 + 64 * READERS_MAX
+"""The size of LMDB's lock file: a header, and a cache line for each reader."""
+
 DATABASES_MAX = 2 * DATABASES + 8
 
 RESERVE_BYTES = 64 * 1024 * 1024
@@ -444,6 +447,7 @@ def _open(path: Path, map_bytes_max: int, *, metasync: bool) -> lmdb.Environment
     file = path / "data.mdb"
     # An existing file is opened by the LMDB that wrote it.
     options: dict[str, Any] = {} if file.exists() else lmdb_file.new_file_options()
+    _allocate_lock_file(path)
     map_bytes = map_bytes_max
     while True:
         try:
@@ -473,6 +477,28 @@ def _open(path: Path, map_bytes_max: int, *, metasync: bool) -> lmdb.Environment
                     f"not enough address space to open {path}: {RAISE_LIMIT_HINT}"
                 ) from error
             map_bytes //= 2
+
+
+def _allocate_lock_file(path: Path) -> None:
+    """Give a new lock file its disk space, or raise `OutOfSpace`.
+
+    LMDB would create a sparse file and write to it through a map, which raises SIGBUS if the disk
+    is full. A file that has been used is left alone, because closing it would release LMDB's locks.
+    """
+    file = path / "lock.mdb"
+    try:
+        if file.exists() and file.stat().st_blocks:
+            return
+        descriptor = os.open(file, os.O_RDWR | os.O_CREAT, 0o600)
+        try:
+            allocate(descriptor, 0, LOCK_BYTES)
+        finally:
+            os.close(descriptor)
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            return  # LMDB reports any problem that keeps it from using the file
+        file.unlink(missing_ok=True)  # without data.mdb, it would look like another program's file
+        raise OutOfSpace(f"not enough disk space to open {path}: {error.strerror}") from error
 
 
 def _check_length(environment: lmdb.Environment) -> None:

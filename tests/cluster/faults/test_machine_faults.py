@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryFile
 
 import pytest
 import yaml
@@ -190,6 +191,25 @@ def test_a_full_disk_refuses_writes_until_space_is_freed(make_cluster, small_dis
     workload.wait_for(100)
     workload.stop()
     assert_nothing_lost(cluster, workload)
+
+
+@pytest.mark.nodes_may_fail
+def test_an_empty_node_says_that_its_disk_has_no_free_byte(make_cluster):
+    cluster = make_cluster(1, start=False, **SMALL_DISK)
+    with ExitStack() as stack:
+        disk = stack.enter_context(mounted(cluster.directory / "node1", 4 * RESERVE_BYTES))
+        stack.callback(cluster.kill)  # a node fails if its disk is unmounted
+        # The file has no name, because the node would refuse a directory with another's files.
+        ballast = stack.enter_context(TemporaryFile(dir=disk))
+        os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(disk).free)
+
+        cluster.start()
+
+        assert cluster.nodes[1].wait() == FAILED_CODE
+        assert cluster.has_logged(1, "disk full reason=not enough disk space")
+        ballast.close()
+        cluster.start()
+        assert put(cluster, b"key", b"value") == ACKNOWLEDGED
 
 
 def test_a_removal_is_refused_if_the_quorum_would_need_an_exhausted_disk(make_cluster):
