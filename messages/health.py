@@ -18,7 +18,8 @@ class DiskReport(NamedTuple):
     """The state of a node's disk and files."""
 
     is_hung: bool | None
-    is_full: bool | None
+    is_full: bool | None  # the node refuses new data
+    is_exhausted: bool | None  # it cannot even store the leader's entries or snapshot
     has_unknown_file_layout: bool | None
     size_bytes: int | None  # of the file system
     free_bytes: int | None
@@ -143,6 +144,7 @@ def _disk(counters: Mapping[str, int]) -> DiskReport:
     return DiskReport(
         is_hung=_flag(counters, "disk_hung"),
         is_full=_flag(counters, "disk_full"),
+        is_exhausted=_flag(counters, "disk_exhausted"),
         has_unknown_file_layout=_flag(counters, "unknown_file_layout"),
         size_bytes=counters.get("disk_size_bytes"),
         free_bytes=counters.get("disk_free_bytes"),

@@ -73,6 +73,11 @@ class LogWriter:
         reserve: The disk space to fall back on when a write does not fit.
         clock: Returns monotonic time in seconds.
         log_event: Records an event, given its name, level and fields.
+
+    Attributes:
+        is_out_of_space: Whether a write did not fit even when it was last retried. The first
+            failure does not count, because deleting compacted entries often makes room for it.
+            Any thread may read this.
     """
 
     def __init__(
@@ -82,6 +87,7 @@ class LogWriter:
         clock: Callable[[], float],
         log_event: Callable[..., None],
     ) -> None:
+        self.is_out_of_space = False
         self._log = log
         self._reserve = reserve
         self._clock = clock
@@ -127,7 +133,9 @@ class LogWriter:
             reserve.refill()
             return responses
         held, self._held = self._held, {}
-        return responses + self.write(list(held.values()))
+        responses += self.write(list(held.values()))
+        self.is_out_of_space = bool(self._held)
+        return responses
 
     def _commit(self, writes: list[WriteLog], responses: list[LogResponse]) -> None:
         started = self._clock()

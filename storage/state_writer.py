@@ -132,6 +132,8 @@ class StateWriter(Generic[StateT]):
         flushes: How long the flushes took.
         snapshots_without_room: The number of regions whose snapshot has recently been refused or
             abandoned for lack of disk space. Any thread may read it.
+        unstored_snapshots: Those of these snapshots that this node was receiving, by region. The
+            mapping is replaced instead of changed, so any thread may read it.
     """
 
     def __init__(
@@ -148,7 +150,9 @@ class StateWriter(Generic[StateT]):
         self.verification = Verification(self._states, verify_interval_s, clock, log_event)
         self.flushes = Durations()
         self.snapshots_without_room = 0
+        self.unstored_snapshots: Mapping[int, Snapshot] = {}
         self._no_room_until: dict[int, float] = {}  # by region
+        self._unstored: dict[int, Snapshot] = {}  # see `unstored_snapshots`
         self._peers = peers
         self._copies: dict[int, StateCopy[StateT]] = {}  # by the first parent's region
         self._copy_share_at = 0.0  # from then on, another step stays within COPY_SHARE
@@ -328,12 +332,16 @@ class StateWriter(Generic[StateT]):
                 self._close_reader(key)
         for copy in self._copies.values():
             copy.resume()
-        self.snapshots_without_room = sum(
-            until > self._clock() for until in self._no_room_until.values()
-        )
+        self._report_lack_of_room()
         held: list[ToStateWriter] = [*self._held_installs.values(), *self._held_creations.values()]
         self._held_installs = {}
         return [response for request in held for response in self.handle(request)]
+
+    def _report_lack_of_room(self) -> None:
+        regions = [each for each, until in self._no_room_until.items() if until > self._clock()]
+        self.snapshots_without_room = len(regions)
+        self._unstored = {each: self._unstored[each] for each in regions if each in self._unstored}
+        self.unstored_snapshots = dict(self._unstored)
 
     def intact_states(self) -> dict[int, StateT]:
         """Return the states that are not known to be damaged, by region."""
@@ -464,7 +472,7 @@ class StateWriter(Generic[StateT]):
                 "snapshot_refused", "warning", peer=chunk.source, region=region, reason=error
             )
             if isinstance(error, OutOfSpace):
-                self._no_room_until[region] = self._clock() + NO_ROOM_S
+                self._on_no_room_to_receive(region, snapshot)
             return StagingFailed(region, chunk.source, index)
         return ChunkStaged(region, chunk.source, index, chunk.offset + len(chunk.data))
 
@@ -475,6 +483,7 @@ class StateWriter(Generic[StateT]):
         try:
             stager.install()
         except OutOfSpace:
+            self._on_no_room_to_receive(region, snapshot)
             self._held_installs[region] = request
             return []
         del self._stagers[region]
@@ -484,3 +493,7 @@ class StateWriter(Generic[StateT]):
             copy.restart()
         self._log_event("snapshot_installed", index=snapshot.last_included_index, region=region)
         return [StateInstalled(region, snapshot.last_included_index)]
+
+    def _on_no_room_to_receive(self, region: int, snapshot: Snapshot) -> None:
+        self._no_room_until[region] = self._clock() + NO_ROOM_S
+        self._unstored[region] = snapshot

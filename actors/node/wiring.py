@@ -199,7 +199,9 @@ class Node:
         self._directory = directory
         self._failed_entry = FailedEntryFile(directory.path)
         self._is_new_cluster = False
+        self._entry_writer: LogWriter | None = None  # created by the LogWriter's thread
         self._transport: PeerTransport | None = None  # opened by the Raft thread
+        self._kv_server: Server | None = None  # created by the KVServer's thread
         self._disk_reads = DiskReadMeter()
         self._log_watchdog = DiskWatchdog(LOG_HUNG_S)
         self._state_watchdog = DiskWatchdog(STATE_HUNG_S)
@@ -356,6 +358,7 @@ class Node:
         log = LogStore(self._directory.log, reserve_bytes // 8)
         self._log_store = log
         writer = LogWriter(log, self._reserve, time.monotonic, self._log.event)
+        self._entry_writer = writer
         defragmenter = LogDefragmenter(log, self._defragmentation())
         return LogWriterActor(self._process.context, writer, defragmenter, self._log_watchdog)
 
@@ -428,6 +431,7 @@ class Node:
             *(self._transport.counters() if self._transport else ()),
             *self._disk_reads.counters(),
             ("disk_hung", int(self._is_disk_hung())),
+            ("disk_exhausted", int(self._is_disk_exhausted())),
             ("disk_unreturned_bytes", self._defragmenter.unreturned_bytes),
             ("snapshots_without_room", self._writer.snapshots_without_room),
             ("address_space_full", int(self._is_address_space_full())),
@@ -439,6 +443,14 @@ class Node:
 
     def _is_disk_hung(self) -> bool:
         return self._log_watchdog.is_hung() or self._state_watchdog.is_hung()
+
+    def _is_disk_exhausted(self) -> bool:
+        """Return whether the disk has no room for the leader's entries or snapshot."""
+        assert self._entry_writer and self._kv_server
+        if self._entry_writer.is_out_of_space:
+            return True
+        unstored = self._writer.unstored_snapshots.items()
+        return any(self._kv_server.needs_snapshot(region, each) for region, each in unstored)
 
     def _states(self) -> list[StateStore]:
         return [self._state, *self._peer_states.states()]
@@ -532,6 +544,7 @@ class Node:
             store,
             time.time,
         )
+        self._kv_server = server
         audit_log = AuditLog(
             self._process.path.parent,
             address.name,

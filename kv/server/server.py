@@ -66,6 +66,7 @@ from ...messages.local import (
 from ...messages.peer import (
     SYSTEM_REGION,
     RegionNotices,
+    Snapshot,
     StateChunk,
     StateRequest,
     StoreRemoved,
@@ -219,6 +220,18 @@ class Server:
     def admitted_writes(self) -> int:
         """The number of write requests that have passed the checks or were postponed."""
         return self._admission.valid_writes
+
+    def needs_snapshot(self, region_id: int, snapshot: Snapshot) -> bool:
+        """Return whether this node is behind a snapshot that it needs to do its part in a quorum.
+
+        It may have caught up from another leader's log instead. A region that is only moving here
+        does not count, because the old replica serves until the new one votes.
+        """
+        region = self.regions.get(region_id)
+        if region is None or region.machine.applied_index >= snapshot.last_included_index:
+            return False
+        voters = (*snapshot.membership.voters, *snapshot.membership.outgoing)
+        return region is self.system or region.replica.server_id in voters
 
     def on_frame(self, client: bytes, frame: bytes) -> bool:
         """Handle a frame from a client. Refuse it and return False if it is malformed."""

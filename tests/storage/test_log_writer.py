@@ -85,6 +85,20 @@ def test_held_writes_are_retried_until_there_is_space(disk):
     assert disk.writer.tick() == []
 
 
+def test_the_writer_is_out_of_space_only_while_a_retry_fails(disk):
+    disk.free_bytes = 0
+    disk.writer.write([append(0)])
+    assert not disk.writer.is_out_of_space
+
+    disk.writer.tick()
+    disk.writer.write([vote(7)])
+    assert disk.writer.is_out_of_space
+
+    disk.free_bytes = RESERVE_BYTES
+    assert LogWritten(0, 1) in disk.writer.tick()
+    assert not disk.writer.is_out_of_space
+
+
 def test_a_write_that_does_not_fit_uses_the_reserve(disk, monkeypatch):
     def release() -> bool:
         disk.free_bytes = RESERVE_BYTES

@@ -186,6 +186,7 @@ def test_a_snapshot_is_abandoned_before_it_fills_the_senders_disk(
 
     assert isinstance(leader.read(7), ChunkRead) is has_room
     assert leader.writer.snapshots_without_room == (not has_room)
+    assert not leader.writer.unstored_snapshots
 
 
 def test_a_large_snapshot_is_refused_before_it_fills_the_receivers_disk(
@@ -202,12 +203,28 @@ def test_a_large_snapshot_is_refused_before_it_fills_the_receivers_disk(
         assert follower.writer.handle(StageChunk(7, second)) == [StagingFailed(7, 1, 9)]
     follower.writer.tick()
     assert follower.writer.snapshots_without_room == 1
+    assert follower.writer.unstored_snapshots == {7: position(9)}
 
     stage_both_regions(leader, follower)
     follower.writer.handle(InstallState(7, position(9)))
     follower.writer.tick()
 
     assert follower.writer.snapshots_without_room == 0
+    assert not follower.writer.unstored_snapshots
+
+
+def test_a_snapshot_is_unstored_while_its_installation_has_no_room(leader, follower, monkeypatch):
+    stage_both_regions(leader, follower)
+    with monkeypatch.context() as patch:
+        patch.setattr(snapshot.SnapshotWriter, "install", disk_full)
+        assert follower.writer.handle(InstallState(7, position(9))) == []
+        follower.writer.tick()
+        assert follower.writer.unstored_snapshots == {7: position(9)}
+
+    assert follower.writer.tick() == [StateInstalled(7, 9)]
+    follower.writer.tick()
+
+    assert not follower.writer.unstored_snapshots
 
 
 def test_a_transfer_restarts_if_resuming_it_would_hold_up_the_flushes(leader, monkeypatch):
