@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from ..client import Status
-from ..client.admin.problems import closed_problem, node_problems
+from ..client.admin.problems import closed_problem, readiness_problems
 from ..messages.health import NodeHealth, RegionsReport
 
 UNAPPLIED_MAX = 1_000
@@ -44,8 +44,8 @@ def readiness_problem(
     """
     if status is None or status.reason:
         return status.reason if status else health_problem(status)
-    for problem in node_problems(health):
-        if problem.readiness_check and problem.readiness_check not in excluded:
+    for problem in readiness_problems(status, health):
+        if problem.readiness_check not in excluded:
             return problem.detail
     closed = closed_problem(status.importing)
     if closed and closed.readiness_check not in excluded:

@@ -5,6 +5,10 @@ The log, `kvorum status`, `kvorum doctor` and the web page share these texts.
 
 DISK_FULL = "Delete other files, enlarge the disk, or delete keys."
 
+DISK_EXHAUSTED = (
+    "Make space on that disk: delete other files, or enlarge the disk. Do not stop another node."
+)
+
 DISK_HUNG = "Check the disk and the kernel's log, or replace the node. Do not stop another node."
 
 NO_LEADER = (

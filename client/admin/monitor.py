@@ -19,6 +19,7 @@ from ...net.curve import Encryption
 from ...platforms.clocks import monotonic
 from ..target import TIMEOUT_S, parse_endpoints
 from .problems import (
+    DISK_EXHAUSTED,
     DISK_HUNG,
     INTERNAL_ERRORS,
     SUPERSEDED,
@@ -176,10 +177,20 @@ class ClusterStatus(NamedTuple):
 
     @property
     def active(self) -> set[int]:
-        """The IDs of the nodes that are responding and taking part in Raft.
+        """The IDs of the nodes that can acknowledge writes."""
+        return self.participating - self.exhausted
+
+    @property
+    def exhausted(self) -> set[int]:
+        """The IDs of the nodes that have no disk space for the leader's entries or snapshot."""
+        return {node.id for node in self.nodes if DISK_EXHAUSTED in node.problems}
+
+    @property
+    def participating(self) -> set[int]:
+        """The IDs of the nodes that are responding and taking part in Raft, if only for reads.
 
         If the cluster has a leader, nodes that know of no leader are left out. So are nodes whose
-        disk is hung, because they cannot acknowledge writes.
+        disk is hung.
         """
         connected = {
             node for node, status in self.statuses.items() if status.leader or not self.leader
@@ -577,6 +588,15 @@ def describe_silent(nodes: Iterable[NodeStatus]) -> str:
     if slow := [node.name for node in silent if not node.has_internal_error]:
         causes.append(describe_silence(slow))
     return "; ".join(causes)
+
+
+def describe_exhausted(nodes: Iterable[NodeStatus]) -> str:
+    """Say which of these nodes have an exhausted disk and what to do, or return "" if none has."""
+    names = [node.name for node in nodes if DISK_EXHAUSTED in node.problems]
+    if not names:
+        return ""
+    disks = "their disks" if names[1:] else "its disk"
+    return f"{', '.join(names)} cannot store writes, so make space on {disks} first"
 
 
 def describe_silence(names: list[str]) -> str:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from ...host.markers.failed_entry import FailedEntry
 from ...messages import remedies
+from ...messages.client import Status
 from ...messages.gateway_health import EXPIRY_WARNING_S, GatewayState
 from ...messages.health import GatewayReport, NodeHealth
 from ...messages.meta import ClosedBy
@@ -27,11 +28,20 @@ class Problem(NamedTuple):
     refuses_writes: bool = False  # the whole cluster refuses ordinary writes
 
 
+DISK_READINESS = "disk"
+
 DISK_HUNG = Problem(
     check="disk",
     detail="the disk is hung, so the node cannot store writes",
     fix=remedies.DISK_HUNG,
-    readiness_check="disk",
+    readiness_check=DISK_READINESS,
+)
+
+DISK_EXHAUSTED = Problem(
+    check="free space",
+    detail="the disk is full, so the node cannot store the leader's entries or snapshot",
+    fix=remedies.DISK_EXHAUSTED,
+    readiness_check=DISK_READINESS,
 )
 
 DISK_FULL = Problem(
@@ -202,7 +212,9 @@ def node_problems(health: NodeHealth) -> list[Problem]:
         problems.append(SUPERSEDED)
     if health.disk.is_hung:
         problems.append(DISK_HUNG)
-    if health.disk.is_full:
+    if health.disk.is_exhausted:
+        problems.append(DISK_EXHAUSTED)
+    elif health.disk.is_full:
         problems.append(DISK_FULL)
     if gateway := gateway_problem(health.gateway):
         problems.append(gateway)
@@ -213,6 +225,15 @@ def node_problems(health: NodeHealth) -> list[Problem]:
     if health.internal_errors:
         problems.append(INTERNAL_ERRORS)
     problems.extend(_certificate_warnings(health.gateway))
+    return problems
+
+
+def readiness_problems(status: Status, health: NodeHealth) -> list[Problem]:
+    """Return those of a node's problems that fail /readyz."""
+    problems = [problem for problem in node_problems(health) if problem.readiness_check]
+    if status.leader == status.node:
+        # If every disk is exhausted, reads and backups still need an endpoint.
+        return [problem for problem in problems if problem is not DISK_EXHAUSTED]
     return problems
 
 

@@ -21,6 +21,7 @@ from ...actors.node.limits import DESCRIPTORS_MIN
 from ...client import Status
 from ...client.admin.monitor import SILENT
 from ...client.admin.problems import (
+    DISK_EXHAUSTED,
     DISK_FULL,
     INTERNAL_ERRORS,
     SUPERSEDED,
@@ -381,7 +382,7 @@ def _unreported(check: str, node: NodeFacts) -> Finding:
 
 def _free_space(survey: Survey) -> Iterator[Finding]:
     for node in survey.nodes:
-        if DISK_FULL in node.problems:
+        if DISK_FULL in node.problems or DISK_EXHAUSTED in node.problems:
             continue  # already reported
         free = node.health.disk.free_bytes
         size = node.health.disk.size_bytes

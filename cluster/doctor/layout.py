@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator
 
-from ...client.admin.monitor import ClusterStatus, describe_silent
+from ...client.admin.monitor import ClusterStatus, describe_exhausted, describe_silent
 from ...messages.domains import Domain, domains_of, fatal_domains
 from ..status.survival import down_members, member_hosts, node_names
 
@@ -39,7 +39,9 @@ class Layout:
         """Yield the steps after which no zone or host is fatal, as sentences."""
         if silence := describe_silent(self._view.members):
             yield f"{silence}."
-        if down := self._down - self._view.silent:
+        if no_space := describe_exhausted(self._view.members):
+            yield f"{no_space}."
+        if down := self._down - self._view.silent - self._view.exhausted:
             yield FIX_DOWN.format(names=node_names(self._view, down))
         voters = self._safe_voters()
         if voters:

@@ -120,7 +120,8 @@ def wait_until_joined(cluster: ClusterHandle) -> None:
     with LocalMonitor(cluster) as monitor:
         for snapshot in monitor.poll_for(JOIN_TIMEOUT_S):
             status, running = snapshot.statuses.get(node.node_id), snapshot.statuses.keys()
-            is_settled = len(running) < VOTERS_MIN or running <= snapshot.voters & snapshot.active
+            voting = snapshot.voters & snapshot.participating
+            is_settled = len(running) < VOTERS_MIN or running <= voting
             has_heard_all = len(running) >= len(cluster.config.nodes) or time.monotonic() >= down_at
             if status and status.applied_index and is_settled and has_heard_all:
                 return

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from ...client import Target, op
 from ...client._sync.clerk import Clerk
-from ...client.admin.monitor import ClusterStatus, describe_silent
+from ...client.admin.monitor import ClusterStatus, describe_exhausted, describe_silent
 from ...client.admin.region_info import RegionInfo
 from ...client.errors import (
     ErrorCode,
@@ -87,7 +87,8 @@ _REJECTIONS: dict[ErrorCode | None, str] = {
     ),
     ErrorCode.MEMBER_BUSY: safety.CHANGE_IN_PROGRESS,
 }
-_TRANSIENT = {ErrorCode.QUORUM_AT_RISK, ErrorCode.REGION_AT_RISK, ErrorCode.MEMBER_BUSY}
+_AT_RISK = {ErrorCode.QUORUM_AT_RISK, ErrorCode.REGION_AT_RISK}
+_TRANSIENT = {*_AT_RISK, ErrorCode.MEMBER_BUSY}
 
 
 class ChangeResult(NamedTuple):
@@ -291,8 +292,8 @@ class MemberChanges:
         self._register(node, voter=self._snapshot.kind(node.node_id) != "learner", risk=_MOVE_RISK)
 
         def has_moved(snapshot: ClusterStatus) -> bool:
-            is_active = bool(snapshot.leader) and node.node_id in snapshot.active
-            return snapshot.addresses[node.node_id] == node and is_active
+            is_back = bool(snapshot.leader) and node.node_id in snapshot.participating
+            return snapshot.addresses[node.node_id] == node and is_back
 
         if self._wait(node, has_moved):
             self._release(node)
@@ -408,6 +409,10 @@ class MemberChanges:
                         )
                         if silence := describe_silent(self._snapshot.members):
                             message += f". {silence}"
+                        others = (each for each in self._snapshot.members if each.id != node_id)
+                        may_need_space = error.code in _AT_RISK and template != _FULL_DISK_RISK
+                        if may_need_space and (no_space := describe_exhausted(others)):
+                            message += f". {no_space}"
                         raise ConfigError(self._with_progress(message)) from None
                 else:
                     self._has_begun = True
@@ -428,7 +433,7 @@ class MemberChanges:
         """Return the template of the error message for a rejected change."""
         if rejection.code in _REJECTIONS:
             return _REJECTIONS[rejection.code]
-        all_are_running = self._snapshot.voters <= self._snapshot.active
+        all_are_running = self._snapshot.voters <= self._snapshot.participating
         if risk == _REMOVAL_RISK and all_are_running and self._full_voters(excluding=node_id):
             return _FULL_DISK_RISK
         return risk

@@ -4,7 +4,7 @@ Each function returns a description of the risk, or "" if the operation is safe.
 are checked by the cluster itself, in kv/state/members.py.
 """
 
-from ...client.admin.monitor import ClusterStatus
+from ...client.admin.monitor import ClusterStatus, describe_exhausted
 from ...client.admin.region_info import RegionInfo, has_quorum, is_running
 from ..status.regions import RegionMap, name_regions
 
@@ -17,7 +17,7 @@ CHANGE_IN_PROGRESS = (
 def restart_risk(snapshot: ClusterStatus, node_id: int, name: str) -> str:
     """Return a warning if restarting this node would lose the quorum, or "" if it is safe."""
     voters = snapshot.voters
-    healthy = voters & snapshot.active - {node_id}
+    healthy = voters & _healthy_without(snapshot, node_id)
     if node_id not in voters or len(healthy - snapshot.stopping) >= snapshot.quorum:
         return ""
     if len(healthy) >= snapshot.quorum:
@@ -27,9 +27,10 @@ def restart_risk(snapshot: ClusterStatus, node_id: int, name: str) -> str:
             f"a cluster of {len(voters)} voters has no quorum while {name} restarts: add voters"
             " first, or use --force to accept the downtime"
         )
+    remedy = _space_remedy(snapshot, voters - healthy - {node_id}) or "start the other voters first"
     return (
         f"while {name} restarts, only {len(healthy)} of {len(voters)} voters are healthy, which is"
-        " not a quorum: start the other voters first, or use --force to accept the downtime"
+        f" not a quorum: {remedy}, or use --force to accept the downtime"
     )
 
 
@@ -37,9 +38,9 @@ def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
     """Return a warning if stopping this node would cost a region its quorum, or ""."""
     if regions.error:
         return _unknown_regions(regions.error)
-    if regions.held_by(node_id) and node_id in regions.members.active - regions.reporting:
+    if regions.held_by(node_id) and node_id in regions.members.participating - regions.reporting:
         return _unknown_regions(f"{name} did not list its replicas")
-    others = regions.members.active - {node_id}
+    others = _healthy_without(regions.members, node_id)
     affected = [
         region
         for region in regions.serving
@@ -50,9 +51,10 @@ def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
     if not at_risk:
         staying = others - regions.members.stopping
         return "" if all(has_quorum(region, staying) for region in affected) else CHANGE_IN_PROGRESS
+    remedy = _remedy(regions, at_risk, others | {node_id}, name)
     return (
         f"{name_regions(at_risk)} would have no quorum while {name} is down (see `kvorum region"
-        f" list`): {_remedy(at_risk, name)}, or use --force to accept the downtime"
+        f" list`): {remedy}, or use --force to accept the downtime"
     )
 
 
@@ -69,18 +71,36 @@ def region_rebuild_risk(regions: RegionMap, node_id: int, name: str) -> str:
     ]
     if not at_risk:
         return ""
+    remedy = _remedy(regions, at_risk, others | {node_id}, name)
     return (
         f"{name_regions(at_risk)} would have no quorum without the data of {name}, and could lose"
-        f" acknowledged writes (see `kvorum region list`): {_remedy(at_risk, name)}, or use --force"
-        " to accept that loss"
+        f" acknowledged writes (see `kvorum region list`): {remedy}, or use --force to accept that"
+        " loss"
     )
 
 
-def _remedy(at_risk: list[RegionInfo], name: str) -> str:
+def _healthy_without(snapshot: ClusterStatus, node_id: int) -> set[int]:
+    """Return the nodes that count toward a quorum while `node_id` is stopped.
+
+    No write depends on a node with an exhausted disk, so stopping one needs only a quorum for
+    reads. Otherwise two such nodes would keep each other from restarting on a larger disk.
+    """
+    healthy = snapshot.participating if node_id in snapshot.exhausted else snapshot.active
+    return healthy - {node_id}
+
+
+def _space_remedy(snapshot: ClusterStatus, missing: set[int]) -> str:
+    return describe_exhausted(node for node in snapshot.nodes if node.id in missing)
+
+
+def _remedy(regions: RegionMap, at_risk: list[RegionInfo], counted: set[int], name: str) -> str:
     """Return how to make the regions independent of the node `name`."""
     move = f"move the replicas off {name} with `kvorum region move`"
     if all(min(region.replicas, len(region.peers)) <= 2 for region in at_risk):
         return f"a region with fewer than three replicas needs all of them, so {move}"
+    missing = {peer.node for region in at_risk for peer in region.peers} - counted
+    if remedy := _space_remedy(regions.members, missing):
+        return remedy
     return f"start the nodes of the other replicas and wait for their repair, {move}"
 
 

@@ -146,7 +146,7 @@ class LocalMonitor(ClusterMonitor):
         data = self._cluster.data
         reserve = self._cluster.config.storage.disk_reserve_bytes
         health = snapshot.health(node.node_id)
-        if health.disk.is_full:
+        if health.disk.is_full or health.disk.is_exhausted:
             return f"the disk of {node.name} is full: free space on {node.host}"
         if not health.is_reported and is_local(node.host):  # it may lack the space even to start
             with suppress(OSError):

@@ -46,7 +46,11 @@ def survival(view: ClusterStatus) -> Survival | None:
             groups.append(f"{exposed:,} of {regions.total:,} regions")
         loss = " or ".join(map(str, _without_implied_hosts(view, fatal))) or "any host"
         summary = f"does not survive the loss of {loss}"
-        absent = {"down": down - view.silent, SILENT: down & view.silent}
+        absent = {
+            "down": down - view.silent - view.exhausted,
+            SILENT: down & view.silent,
+            "out of disk space": down & view.exhausted,
+        }
         states = [f"{node_names(view, nodes)} {state}" for state, nodes in absent.items() if nodes]
         if states:
             summary += f" with {' and '.join(states)}"
@@ -55,6 +59,8 @@ def survival(view: ClusterStatus) -> Survival | None:
 
     if problem := view.peer_problem:
         return _unknown(problem.detail)
+    if view.has_regions and (exhausted := down & view.exhausted):  # the leader still counts them
+        return _unknown(f"the replicas on {node_names(view, exhausted)} are out of disk space")
     # The leader takes a few seconds to notice that a node's replicas are down.
     if view.has_regions and regions.stores_reporting != len(hosts) - len(down):
         return _unknown("the leader has no current report on the regions")
@@ -100,7 +106,7 @@ def _why_unknown(view: ClusterStatus) -> str:
     if not all(member_hosts(view).values()):
         return "a member's address is unknown"
     if len(view.voters - down_members(view)) < view.quorum:
-        return "too few voters respond"
+        return f"too few voters {'can store writes' if view.exhausted else 'respond'}"
     return ""
 
 

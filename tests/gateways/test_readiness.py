@@ -36,3 +36,14 @@ def test_a_slightly_lagging_follower_is_ready():
         readiness_problem(FOLLOWER._replace(applied_index=5_000 - UNAPPLIED_MAX), NOT_REPORTED)
         == ""
     )
+
+
+def test_an_exhausted_disk_makes_only_a_follower_unready():
+    exhausted = health_of({"disk_full": 1, "disk_exhausted": 1})
+    leader = FOLLOWER._replace(role="leader", leader=FOLLOWER.node)
+
+    assert "cannot store" in readiness_problem(FOLLOWER, exhausted)
+    assert readiness_problem(FOLLOWER, exhausted, excluded=["disk"]) == ""
+    assert readiness_problem(leader, exhausted) == ""
+    assert "hung" in readiness_problem(leader, health_of({"disk_exhausted": 1, "disk_hung": 1}))
+    assert readiness_problem(FOLLOWER, health_of({"disk_full": 1, "disk_exhausted": 0})) == ""

@@ -14,7 +14,7 @@ from google.protobuf.text_format import MessageToString
 
 from ....client import Alarm, Compacted, ErrorCode, KvorumError
 from ....client.admin.nodes import defragment
-from ....client.admin.problems import DISK_HUNG
+from ....client.admin.problems import DISK_READINESS, readiness_problems
 from ....client.link import perform
 from ....kv.clerk.op.admin import list_alarms
 from ....kv.clerk.op.requests import read_changes
@@ -102,8 +102,8 @@ class MaintenanceService:
         if status is None:
             raise failed(NO_LEADER)
         errors = [status.reason] if status.reason else []
-        if health.disk.is_hung:
-            errors.append(DISK_HUNG.detail)
+        problems = readiness_problems(status, health)
+        errors += [each.detail for each in problems if each.readiness_check == DISK_READINESS]
         if not status.leader:
             errors.append(NO_LEADER.message)
         if status.importing:

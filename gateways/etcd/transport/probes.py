@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from ....client.admin.problems import DISK_HUNG
+from ....client.admin.problems import DISK_EXHAUSTED, DISK_HUNG, DISK_READINESS
 from ..calls import CallFailed, StatusCode
 
 CHECKS = {
@@ -62,7 +62,7 @@ class Probes:
         problems = {name: await self._problem(name) for name in names if name not in excluded}
         # etcd has no such check, so it is listed only if it fails.
         if path == "/readyz" and (problem := await self._disk_problem(query)):
-            problems[DISK_HUNG.check] = problem
+            problems[DISK_READINESS] = problem
         lines = [
             f"[-]{name} failed: {problem}" if problem else f"[+]{name} ok"
             for name, problem in problems.items()
@@ -72,14 +72,15 @@ class Probes:
         return 200, "\n".join([*lines, "ok"]) if "verbose" in query else "ok"
 
     async def _disk_problem(self, query: Mapping[str, str]) -> str:
-        """Report a hung disk, which does not keep the member from serving reads."""
-        if DISK_HUNG.check in query.get("exclude", "").split(","):
+        """Report a hung or exhausted disk, which does not keep the member from serving reads."""
+        if DISK_READINESS in query.get("exclude", "").split(","):
             return ""
         try:
             response = await self._call("/v3/maintenance/status", {})
         except CallFailed:
             return ""  # the other checks decide whether the member serves
-        return DISK_HUNG.detail if DISK_HUNG.detail in response.get("errors", ()) else ""
+        details = DISK_HUNG.detail, DISK_EXHAUSTED.detail
+        return next((error for error in response.get("errors", ()) if error in details), "")
 
     async def _problem(self, check: str) -> str:
         """Return why a check fails, or an empty string if it passes."""

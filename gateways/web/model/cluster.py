@@ -386,6 +386,7 @@ class ClusterModel:
             "disk": disk.file_bytes,
             "disk_free": disk.free_bytes,
             "disk_full": bool(disk.is_full),
+            "disk_exhausted": bool(disk.is_exhausted),
             "disk_hung": bool(disk.is_hung),
             "problems": [problem.detail for problem in node.problems],
             "leases": counters.get("leases"),

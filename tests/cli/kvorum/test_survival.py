@@ -137,3 +137,27 @@ def test_doctor_gives_the_fix_for_the_cause(view, fix):
     (finding,) = findings(view)
 
     assert fix in finding.fix
+
+
+def test_a_node_with_an_exhausted_disk_does_not_count_and_needs_space(capsys):
+    view = with_counters(cluster("pqr"), node3={"disk_full": 1, "disk_exhausted": 1})
+
+    console().print(overview(view))
+    output = " ".join(capsys.readouterr().out.split())
+    (finding,) = findings(view)
+
+    assert "does not survive the loss of host p or host q with node3 out of disk space" in output
+    assert "Do not stop another node" in output and "delete keys" not in output
+    assert finding.fix == "node3 cannot store writes, so make space on its disk first."
+
+
+def test_nodes_that_only_refuse_new_data_count():
+    full = {"disk_full": 1, "disk_exhausted": 0}
+    (finding,) = findings(with_counters(cluster("pqr"), node1=full, node2=full, node3=full))
+    assert finding.result == "ok"
+
+
+def test_regions_are_not_promised_to_survive_beside_an_exhausted_disk():
+    view = with_counters(cluster("pqrst", counters=SPREAD), node5={"disk_exhausted": 1})
+    fields = json.loads(json.dumps(status_object(view, RegionMap(view))))["survival"]
+    assert fields["message"].endswith("the replicas on node5 are out of disk space")

@@ -99,8 +99,8 @@ class FragileCluster:
         (parent,) = (node["pid"] for node in nodes if node["name"] == name)
         return int(subprocess.check_output(["pgrep", "-P", str(parent), "-f", "sidecar"]))
 
-    def fill_disk(self, name: str) -> None:
-        self._resize_disk(name, shutil.disk_usage(self.data / name).used + 2**20)
+    def fill_disk(self, name: str, left_bytes: int = 2**20) -> None:
+        self._resize_disk(name, shutil.disk_usage(self.data / name).used + left_bytes)
 
     def enlarge_disk(self, name: str) -> None:
         self._resize_disk(name, DISK_BYTES)

@@ -11,6 +11,7 @@ export const node = (name, changes = {}) => ({
   snapshot: null,
   lag_ms: 0,
   disk_full: false,
+  disk_exhausted: false,
   disk_hung: false,
   problems: [],
   log: { first: 1, last: 100, commit: 100, applied: 100, terms: [[5, 1]] },

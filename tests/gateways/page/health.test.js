@@ -5,6 +5,8 @@ import test from "node:test";
 import { summary } from "../../../gateways/web/page/model/health.js";
 import { frame, leader, node } from "./frames.js";
 
+const EXHAUSTED = { disk_exhausted: true };
+
 const CASES = [
   [
     "all nodes are up",
@@ -62,6 +64,24 @@ const CASES = [
     "down|Disk full on node1. Reads are available; writes are rejected.|",
   ],
   [
+    "a follower only refuses new data",
+    0,
+    [leader("node1"), node("node2", { disk_full: true }), node("node3")],
+    "degraded|Disk full on node2. Writes are available; node1 is the leader.|",
+  ],
+  [
+    "a follower has no room for a snapshot",
+    0,
+    [leader("node1"), node("node2", EXHAUSTED), node("node3")],
+    "degraded|Disk full on node2. Writes are available; node1 is the leader.|Cannot tolerate another failure.",
+  ],
+  [
+    "a follower stores nothing, and another is down",
+    0,
+    [leader("node1"), node("node2", EXHAUSTED), node("node3", { state: "killed" })],
+    "down|Disk full on node2. Reads are available; writes are rejected.|Cannot tolerate another failure.",
+  ],
+  [
     "a follower's disk is hung",
     0,
     [leader("node1"), node("node2", { disk_hung: true, problems: ["hung"] }), node("node3")],
@@ -87,6 +107,12 @@ for (const [name, leaderlessMs, nodes, expected] of CASES) {
     assert.equal(`${sign}|${headline} ${rest}|${warning}`, expected);
   });
 }
+
+test("deleting keys is not advised for a node that cannot store the deletions", () => {
+  const full = node("node2", { ...EXHAUSTED, disk_full: true });
+  const { advice } = summary(frame(0, leader("node1"), full, node("node3")), 0);
+  assert.match(advice, /^Make space on that disk.*Do not stop another node/);
+});
 
 test("an alarm comes first, and does not hide a node that is down", () => {
   const problems = [{ detail: "the store is full", fix: "Delete keys.", refuses_writes: true }];

@@ -41,6 +41,12 @@ function line(...regions) {
   return [sign, headline, warning].join("|");
 }
 
+test("a replica on a disk that stores nothing is not a spare one", () => {
+  const nodes = FIVE.nodes.map((each) => ({ ...each, disk_exhausted: each.name === "node2" }));
+  const { warning } = summary({ ...FIVE, nodes }, 0, map(region(1)));
+  assert.equal(warning, "Cannot tolerate another failure.");
+});
+
 test("the status line reports the weakest region", () => {
   assert.equal(line(), "healthy|Healthy.|Tolerates 2 failures.");
   assert.equal(line(region(1)), "healthy|Healthy.|Tolerates 1 failure.");

@@ -12,6 +12,7 @@ const NODE_DEFAULTS = {
   snapshot: null,
   lag_ms: null,
   disk_full: false,
+  disk_exhausted: false,
   disk_hung: false,
   problems: [],
 };

@@ -14,9 +14,13 @@ const STATE_LABELS = {
   damaged: "damaged",
 };
 
+const WRITES_REJECTED = "Reads are available; writes are rejected.";
+
 const ADVICE = {
   noQuorum: "Start the nodes that are down, and check the network. See `kvorum status`.",
   diskFull: "Delete other files, enlarge the disk, or delete keys.",
+  diskExhausted:
+    "Make space on that disk: delete other files, or enlarge the disk. Do not stop another node.",
   diskHung: "Check the disks and the kernel's log. Do not stop another node.",
   other: "`kvorum doctor` says what to do.",
 };
@@ -47,7 +51,10 @@ function withProblems(replicas, problems) {
 
 function replicaSummary(frame, leaderlessMs, map) {
   const regions = servingRegions(map);
-  const spare = Math.min(...regions.filter((region) => region.leader).map(spareVoters));
+  const failing = new Set(frame.nodes.filter(hasFailingDisk).map((node) => node.name));
+  const spareOf = ({ peers, quorum }) =>
+    spareVoters({ peers: peers.filter((peer) => !failing.has(peer.node)), quorum });
+  const spare = Math.min(...regions.filter((region) => region.leader).map(spareOf));
   const system = groupSummary(frame, leaderlessMs, spare);
   if (!regions.length) return system;
   if (system.sign === "down" && !findLeader(frame)) {
@@ -76,18 +83,26 @@ function groupSummary(frame, leaderlessMs, spareMax) {
   }
   if (up.length < quorum) return noQuorum(voters, up, quorum);
   const hung = up.filter((node) => node.disk_hung);
-  const working = up.filter((node) => !node.disk_hung);
-  if (working.length < quorum) {
+  if (up.length - hung.length < quorum) {
     return down(`Disk hung on ${nodeNames(hung)}.`, "Writes are blocked.", ADVICE.diskHung);
   }
   if (!leader) return noLeader(voters, leaderlessMs);
 
+  const working = up.filter((node) => !hasFailingDisk(node));
+  const exhausted = frame.nodes.filter((node) => node.state === "up" && node.disk_exhausted);
   const full = frame.nodes.filter((node) => node.disk_full);
   const withSpace = working.filter((node) => !node.disk_full);
-  if (full.length) return diskFull(full, leader, withSpace.length >= quorum);
+  const rejectsWrites = full.includes(leader) || withSpace.length < quorum;
   const missing = frame.nodes.filter((node) => isMissing(node));
   const lagging = working.filter((node) => isBehind(node));
   const spare = Math.min(spareMax, working.length - lagging.length - quorum);
+  if (exhausted.length) {
+    const affected = frame.nodes.filter((node) => node.disk_full || exhausted.includes(node));
+    const line = degraded(describeFull(affected), leader, spare, lagging);
+    const refusal = rejectsWrites ? { sign: "down", rest: WRITES_REJECTED } : {};
+    return { ...line, ...refusal, advice: ADVICE.diskExhausted };
+  }
+  if (full.length) return diskFull(full, leader, rejectsWrites);
   if (missing.length) return degraded(describeMissing(missing), leader, spare, lagging);
   const troubled = frame.nodes.filter((node) => node.problems.length);
   if (troubled.length) {
@@ -132,10 +147,10 @@ function noQuorum(voters, up, quorum) {
   return down("No quorum.", rest, ADVICE.noQuorum);
 }
 
-function diskFull(full, leader, hasQuorumWithSpace) {
-  const headline = `Disk full on ${nodeNames(full)}.`;
-  return full.includes(leader) || !hasQuorumWithSpace
-    ? down(headline, "Reads are available; writes are rejected.", ADVICE.diskFull)
+function diskFull(full, leader, rejectsWrites) {
+  const headline = describeFull(full);
+  return rejectsWrites
+    ? down(headline, WRITES_REJECTED, ADVICE.diskFull)
     : { ...status("degraded", headline, stillWritable(leader)), advice: ADVICE.diskFull };
 }
 
@@ -152,11 +167,13 @@ function describeProblem(troubled) {
   return `${nodeNames(affected)}: ${problem}.`;
 }
 
+const describeFull = (nodes) => `Disk full on ${nodeNames(nodes)}.`;
 const describeLeader = (leader) => `${leader.name} is the leader in term ${leader.term}`;
 const stillWritable = (leader) => `Writes are available; ${leader.name} is the leader.`;
 const nodeNames = (nodes) => joinNames(nodes.map((node) => node.name));
 
 const isMissing = (node) => node.state !== "up" && !["removed", "unknown"].includes(node.member);
+const hasFailingDisk = (node) => node.disk_hung || node.disk_exhausted;
 const isBehind = (node) => node.snapshot !== null || node.lag_ms > 5000;
 const status = (sign, headline, rest, warning = "") => ({ sign, headline, rest, warning });
 const down = (headline, rest, advice) => ({ ...status("down", headline, rest), advice });
