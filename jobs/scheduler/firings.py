@@ -160,6 +160,26 @@ class JobState(Struct):
         elif self.schedule != str(schedule) and self.planned_ms < since_ms:
             self._plan(schedule, since_ms)
 
+    def share_waiting(self, schedule: Schedule, since_ms: int) -> int:
+        """Agree with the other processes of the stored schedule on its first waiting firing.
+
+        Only running processes know which firings wait while another schedule is stored. A process
+        that starts then stores its schedule from that time on, and an older one corrects this.
+
+        Returns:
+            The time after which the caller must consider firings, even once another schedule is
+            stored. It replaces `since_ms` in later calls of this method, `due_ms` and `start`.
+        """
+        if self.schedule != str(schedule):
+            return since_ms
+        after_ms = max(self.fired_ms, since_ms)
+        if after_ms < self.planned_ms:
+            self.next_ms = min(self.next_ms, schedule.after(after_ms))
+        # `adopt` may have kept an overdue firing of another schedule.
+        if self.next_ms <= since_ms and schedule.after(self.next_ms - 1) == self.next_ms:
+            return self.next_ms - 1
+        return since_ms
+
     def is_ahead(self, now_ms: int) -> bool:
         """Return whether the next firing was chosen at a time that has not come yet."""
         return max(self.planned_ms, self.fired_ms) > now_ms + CLOCK_ERROR_MS

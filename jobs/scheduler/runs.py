@@ -101,6 +101,7 @@ class AsyncJobRunner:
         self._ttl = ttl
         self._holder = process_name()
         self._since_ms: dict[str, int] = {}  # when this process registered each job
+        self._due_after_ms: dict[str, int] = {}  # earlier than that if firings were waiting
         self._watch: AsyncWatch | None = None
         self._abort_at = math.inf  # when the grace period ends, on the monotonic clock
         self._supervisors: set[AsyncWakeups] = set()  # one for each run in progress
@@ -187,7 +188,10 @@ class AsyncJobRunner:
         self._since_ms[job.name] = since_ms
         draft.state.follow_clock(job.schedule, since_ms, draft.now_ms)
         draft.state.adopt_again(job.schedule, since_ms, draft.now_ms)
-        due_ms = draft.state.due_ms(job, since_ms)
+        due_after_ms = min(self._due_after_ms.get(job.name, since_ms), since_ms)
+        due_after_ms = draft.state.share_waiting(job.schedule, due_after_ms)
+        self._due_after_ms[job.name] = due_after_ms
+        due_ms = draft.state.due_ms(job, due_after_ms)
         if due_ms <= draft.now_ms and not self.is_stopping:
             await self._claim(job, draft)
             return 0
@@ -197,8 +201,8 @@ class AsyncJobRunner:
 
     async def _claim(self, job: Definition, draft: Draft) -> None:
         claim = secrets.token_hex(8)
-        since_ms = self._since_ms[job.name]
-        attempt = draft.state.start(job, since_ms, draft.now_ms, claim, self._holder)
+        due_after_ms = self._due_after_ms[job.name]
+        attempt = draft.state.start(job, due_after_ms, draft.now_ms, claim, self._holder)
         draft.attempts.append(attempt)
         key = self._store.claim_key(job.name, claim)
         deadline = deadline_after(job.time_limit_s)

@@ -1,6 +1,7 @@
 """Which firing is due when, without a cluster or a clock."""
 
 from datetime import datetime
+from itertools import permutations
 
 import pytest
 from msgspec import json
@@ -18,13 +19,16 @@ class Process:
         defaults = Options(3, overlap=False, coalesce=True, time_limit=None)
         self._job = Definition("job", print, False, schedule, defaults._replace(**options))  # type: ignore[arg-type]
         self.state, self._since_ms = state, now_ms
+        self._due_after_ms = now_ms
         state.adopt(schedule, now_ms)
 
     def run(self, now_ms, *, finish=True) -> list[Attempt]:
         attempts = []
         self.state.adopt_again(self._job.schedule, self._since_ms, now_ms)
-        while self.state.due_ms(self._job, self._since_ms) <= now_ms:
-            attempts.append(self.state.start(self._job, self._since_ms, now_ms, str(now_ms), ""))
+        self._due_after_ms = self.state.share_waiting(self._job.schedule, self._due_after_ms)
+        while self.state.due_ms(self._job, self._due_after_ms) <= now_ms:
+            attempt = self.state.start(self._job, self._due_after_ms, now_ms, str(now_ms), "")
+            attempts.append(attempt)
             if finish:
                 self.state.finish(str(now_ms), "succeeded", now_ms)
         return attempts
@@ -121,6 +125,41 @@ def test_an_old_process_continues_and_stores_its_schedule_after_a_canary_has_sto
 
     assert seconds(old.run(2_000) + old.run(4_000)) == [2, 4]
     assert (state.schedule, state.next_ms) == ("every 2 s", 6_000)
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+@pytest.mark.parametrize("canary_ms", [100, 10_500], ids=["earlier canary", "later canary"])
+def test_a_process_that_starts_keeps_the_firings_that_wait_in_an_older_one(order, canary_ms):
+    state = JobState()
+    processes: list[Process] = []
+    runs: list[Attempt] = []
+
+    def visit(now_ms, indexes) -> None:
+        for index in indexes:
+            runs.extend(processes[index].run(now_ms, finish=False))
+
+    starts = [(0, 3), (canary_ms, 1_000), (3_000, None), (10_000, 3)]
+    for now_ms, period in sorted(starts):
+        if period:
+            processes.append(Process(state, Interval(period), now_ms, coalesce=False))
+        visit(now_ms, [*range(len(processes))] * 2)
+    while state.claims:  # the first run has outlasted a firing that all processes know of
+        (claim,) = state.claims
+        state.finish(claim, "succeeded", 13_000)
+        visit(13_000, order * 2)
+
+    assert seconds(runs) == [3, 6, 9, 12]
+
+
+def test_an_overdue_firing_that_an_old_process_takes_does_not_backdate_a_new_schedule():
+    state = JobState()
+    old = Process(state, Interval(3), 0, coalesce=False)
+    assert seconds(old.run(3_000, finish=False)) == [3]
+    new = Process(state, Interval(7), 8_000)
+    assert not new.run(8_000)
+    state.finish("3000", "succeeded", 8_000)
+
+    assert seconds(old.run(8_000) + new.run(8_000)) == [6]
 
 
 def test_neither_a_new_schedule_nor_a_slow_clock_fires_in_the_past():

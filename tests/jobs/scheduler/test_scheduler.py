@@ -177,6 +177,30 @@ def test_the_later_process_stores_its_schedule_again_after_a_firing_or_a_removal
         new.stop()
 
 
+@pytest.mark.slow
+def test_starting_beside_a_canary_drops_no_waiting_firing(clerk):
+    fired_ms: list[int] = []
+    has_started = threading.Event()
+
+    def bill(run):
+        fired_ms.append(round(run.scheduled_at.timestamp() * 1000))
+        has_started.wait(WAIT_S)
+
+    old, canary, new = (Scheduler(clerk, "canary") for _ in range(3))
+    for scheduler, interval in (old, 0.2), (canary, 10**9), (new, 0.2):
+        scheduler.every(interval, name="bill", coalesce=False)(bill)
+    with old, canary:
+        until(lambda: fired_ms)
+        until(lambda: time.time() * 1000 > fired_ms[0] + 500)
+        with new:
+            started_ms = time.time() * 1000
+            until(lambda: time.time() * 1000 > started_ms + 500)  # its own firings are due too
+            has_started.set()
+            until(lambda: fired_ms[-1] > started_ms)
+
+    assert {later - earlier for earlier, later in pairwise(fired_ms)} == {200}
+
+
 def test_bad_definitions_are_refused(clerk):
     scheduler = Scheduler(clerk)
     scheduler.every(1, name="taken")(dict)
