@@ -1,6 +1,7 @@
 """What a runner is asked to do, and what it reports."""
 
 import logging
+import sys
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from datetime import datetime
@@ -113,6 +114,15 @@ CANCELLED = Failure.of("its task was cancelled")
 
 SAW_LOSS = Failure.of("`is_lost` was true, so its work may be unfinished")
 """The reason that is logged for a lost attempt whose function has raised no exception."""
+
+
+def check_can_start_children() -> None:
+    """Raise ValueError if `sys.executable` is the application, which would start itself forever."""
+    if getattr(sys, "frozen", False):
+        raise ValueError(
+            "a frozen application, such as a PyInstaller build, has no Python with which to start"
+            " child processes: omit processes=True, or run the jobs with an installed Python"
+        )
 
 
 def check_not_importing(method: str) -> None:

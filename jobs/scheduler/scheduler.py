@@ -19,7 +19,7 @@ from ...kv.clerk.op.values import to_milliseconds
 from ..common import check_limits
 from ..queue.dispatcher import GRACE_S
 from ..queue.keys import delay_ms
-from ..runners.calls import UnusableFunction, check_not_importing
+from ..runners.calls import UnusableFunction, check_can_start_children, check_not_importing
 from ..runners.signals import stopping_on_signals
 from .firings import Attempt, Definition, Options, ScheduledJob, takes_run
 from .keys import JobStore
@@ -102,7 +102,7 @@ class AsyncScheduler(ProcessLocal):
                 child process is then killed, and a coroutine is cancelled. A thread continues, but
                 its fence fails.
             processes: Run each attempt in a child process, which imports the function's module.
-                The function may then hold the GIL or crash.
+                The function may then hold the GIL or crash. A frozen application cannot use this.
 
         Raises:
             ValueError: An argument is invalid, or this scheduler already has a job of that name.
@@ -239,6 +239,8 @@ class AsyncScheduler(ProcessLocal):
         self, name: str | None, schedule: Schedule, options: Options
     ) -> Callable[[F], F]:
         check_limits(self._ttl, options.max_attempts, options.time_limit)
+        if options.processes:
+            check_can_start_children()
 
         def define(function: F) -> F:
             job = name or getattr(function, "__name__", "<lambda>")

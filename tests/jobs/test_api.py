@@ -1,11 +1,14 @@
 """The names of `kvorum.jobs`, and the arguments of its constructors."""
 
 import pydoc
+import subprocess
+import sys
 
 import pytest
 
 from kvorum import AsyncClerk, Clerk, jobs
 from kvorum.jobs import AsyncQueue, AsyncScheduler, Queue, Scheduler
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("name", jobs.__all__)
@@ -32,3 +35,20 @@ def test_the_first_argument_must_be_a_clerk(cls):
     for argument in "kvorum://127.0.0.1:7101", None, Clerk().admin:
         with pytest.raises(TypeError, match=f"not {type(argument).__name__}; pass one as its"):
             cls(argument, "name")
+
+
+def test_a_frozen_application_cannot_use_child_processes(clerk, monkeypatch):
+    monkeypatch.setattr(sys, "frozen", True, raising=False)
+    monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: pytest.fail("a child was started"))
+    queue, scheduler = Queue(clerk, "frozen"), Scheduler(clerk, "frozen")
+
+    with pytest.raises(ValueError, match=r"PyInstaller.*omit processes=True"):
+        queue.work(repr, processes=True, background=True)
+    with pytest.raises(ValueError, match="PyInstaller"):
+        scheduler.every(1, processes=True)
+    with pytest.raises(ValueError, match="PyInstaller"):
+        scheduler.cron("@daily", processes=True)
+
+    queue.put("job")
+    with queue.work(repr, background=True):
+        until(lambda: not any(queue.counts()))

@@ -23,6 +23,7 @@ from ....kv.commands.command import Bound
 from ....kv.commands.sequences import DeleteFirst
 from ..._sync.reads import read_clock, read_together
 from ...common import check_limits
+from ...runners.calls import check_can_start_children
 from ..backoff import Backoff, default_backoff
 from ..claims import ClaimOptions
 from ..dispatcher import GRACE_S, WorkOptions
@@ -230,7 +231,8 @@ class Queue(Generic[V]):
 
         Raises:
             TypeError: The handler does not take a job, or cannot be sent to a child process.
-            ValueError: A count is not positive, or `max_jobs_per_child` lacks `processes=True`.
+            ValueError: A count is not positive, `max_jobs_per_child` lacks `processes=True`, or a
+                frozen application, such as a PyInstaller build, passes `processes=True`.
             PermissionDenied: The user cannot read and write the queue's keys.
         """
         check_count(concurrency, "concurrency")
@@ -238,6 +240,8 @@ class Queue(Generic[V]):
             check_count(max_jobs_per_child, "max_jobs_per_child")
             if not processes:
                 raise ValueError("max_jobs_per_child needs child processes; pass processes=True")
+        if processes:
+            check_can_start_children()
         check_not_generator(handler, "a handler")
         with suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler).bind(None)
