@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ..client import Clerk, op
+from ..client import Clerk, NoSuchSpace, op
 from ..messages.access import (
     ADMIN,
     AUTH_ENABLED,
@@ -47,10 +47,11 @@ def add_missing_users(clerk: Clerk, backup: BackupReader, on_changes: OnUserChan
     An added user does not get a role that allows more in the cluster than in the backup.
     """
     saved = {each.key: each.value for each in entries_of(backup, USERS) if each.key != AUTH_ENABLED}
-    if not saved:
-        return
     space = clerk.space(USERS)
-    existing = {item.key: item.value for item in space.scan()}
+    try:
+        existing = {item.key: item.value for item in space.scan()}
+    except NoSuchSpace:  # neither the cluster nor the backup has ever had a user or role
+        existing = {}
     missing, changes = plan_changes(saved, existing)
     on_changes(changes)
     space.batch(op.create(key, value) for key, value in missing.items())

@@ -44,6 +44,23 @@ def secured(make_cluster, tmp_path):
     return cluster
 
 
+def test_a_backup_without_users_names_those_of_the_new_cluster(make_cluster, tmp_path, capsys):
+    cluster = make_cluster(1, module="tests.cluster.harness.ordinary_node")
+    assert main(["bootstrap", *selection_of(cluster)]) == 0
+    assert run("create", cluster, tmp_path) == 0
+    cluster.kill()
+    cluster.remove_data()
+    cluster.start()
+    command = ["bootstrap", "--from", str(tmp_path / "backup"), *selection_of(cluster)]
+    interrupt(command, before="kvorum.backup.restore._close")
+    with operator_of(cluster) as operator:
+        operator.admin.add_user("helper", "secret")
+
+    assert main(command) == 0
+
+    assert "keys and roles: helper." in capsys.readouterr().err
+
+
 def test_a_restore_with_the_cluster_key_enables_authentication_first(secured, tmp_path, capsys):
     secured.kill()
     secured.remove_data()
