@@ -4,12 +4,17 @@ import ast
 import asyncio
 import inspect
 import re
+from typing import Any
 
 import pytest
 import yaml
 
+import kvorum
 from kvorum import AsyncClerk, Clerk, Cluster
+from kvorum.cli.kvorum.main import main
+from kvorum.jobs import Scheduler
 from tests import ROOT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -51,3 +56,32 @@ def test_examples_run_and_their_assertions_hold(namespace, page, examples_min):
         if inspect.iscoroutine(result):
             asyncio.run(result)
         namespace["clerk"] = clerk  # an example may have rebound it to a clerk that is now closed
+
+
+async def test_the_asyncio_example_runs_a_worker_and_a_scheduler(tmp_path, monkeypatch, capsys):
+    pytest.importorskip("fastapi")
+    text = (ROOT / "docs/guides/applications/queue.md").read_text()
+    (example,) = re.findall(
+        r"^## With asyncio\n.*?^```py\n(.*?)^```", text, re.MULTILINE | re.DOTALL
+    )
+    monkeypatch.chdir(tmp_path)
+    namespace: dict[str, Any] = {}
+    exec(example, namespace)
+    app = namespace["app"]
+    printed: set[str] = set()
+
+    def has_sent_both() -> bool:
+        printed.update(capsys.readouterr().out.splitlines())
+        return printed >= {"sending a welcome to Ann", "sending the digest"}
+
+    def trigger_digest() -> None:
+        with kvorum.open("app-data") as db:
+            Scheduler(db).trigger("daily_digest")
+
+    try:
+        async with app.router.lifespan_context(app):
+            await namespace["welcome"]("Ann")
+            await asyncio.to_thread(trigger_digest)
+            await asyncio.to_thread(until, has_sent_both)
+    finally:
+        main(["down", "--data", "app-data"])
