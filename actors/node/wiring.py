@@ -446,7 +446,8 @@ class Node:
 
     def _is_disk_exhausted(self) -> bool:
         """Return whether the disk has no room for the leader's entries or snapshot."""
-        assert self._entry_writer and self._kv_server
+        if self._entry_writer is None or self._kv_server is None:  # the threads start together
+            return False
         if self._entry_writer.is_out_of_space:
             return True
         unstored = self._writer.unstored_snapshots.items()
