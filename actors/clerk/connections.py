@@ -145,14 +145,14 @@ class Target(NamedTuple):
     name: str = ""  # replaces the program's name in `kvorum top`
     origin: Origin | None = None  # None if the user gave `endpoints`
 
-    def starting_at(self, endpoints: Iterable[str], known: Origin | None) -> "Target":
+    def starting_at(self, endpoints: Iterable[str], learned: Origin | None) -> "Target":
         """Return a target that starts at addresses that were learned from the cluster.
 
-        It keeps the user's endpoints, because the learned ones may not work from here. `known` is
-        the origin of the clerk or the monitor that has learned them.
+        It keeps the user's endpoints, because those addresses may not work from here. `learned` is
+        the `origin` of the clerk or the monitor that has found them.
         """
         own = self.origin or Origin(tuple(self.endpoints))
-        origin = known._replace(given=own.given) if known else own
+        origin = learned._replace(given=own.given) if learned else own
         return self._replace(endpoints=list(endpoints), origin=origin)
 
 
@@ -501,7 +501,7 @@ class Connections:
     def _replace_if_stuck(self, connection: Connection, now: float) -> None:
         """Open a second connection beside one that is stuck, and switch over once it is up.
 
-        A paused server completes no handshake, so it keeps the connection that it will answer on.
+        A paused server completes no handshake, so the old connection stays until it answers there.
         """
         endpoint = connection.endpoint
         limit_s = self._stuck_limit_s(endpoint, now)

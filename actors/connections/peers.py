@@ -174,11 +174,11 @@ class PeerTransport:
         """Reconnect to the nodes that answer no ping. Call this periodically.
 
         The new connections take over only once they are up. A paused node completes no handshake,
-        so it keeps those on which its messages are waiting.
+        so the old connections stay, with the messages that are queued on them.
         """
         now = time.monotonic()
         for peer in self._redial():
-            self._traffic[peer].on_disconnected()  # ZeroMQ reconnects by itself
+            self._traffic[peer].on_disconnected()  # a connection that is down is not stuck
         for peer, address in self._addresses.items():
             if now - self._traffic[peer].pinged_at < STUCK_S:
                 self._close_replacements(peer)

@@ -4,14 +4,16 @@ A client is *given* endpoints by its user. From the cluster, it *learns* the add
 nodes *advertise*. Behind a published port, a tunnel or a proxy, the two differ. Two rules apply:
 
 Translation
-    While an advertised address has failed, the given endpoint at which the same node has answered
-    replaces it. A *survey* finds that endpoint: a Hello to each given one, whose Welcome names the
-    node, and a request for the member list, which names the node at each advertised address.
+    From when an advertised address fails until it connects again, the client uses the given
+    endpoint at which the same node has answered. A *search* finds that endpoint. It sends each
+    given one a Hello, whose Welcome names the node there, and asks for the member list, which names
+    the node at each advertised address.
 
 Confirmation
     A learned loopback address may lead to another cluster, on the client's own machine. It is
     *unconfirmed* until its Welcome shows the lineage that a given endpoint has last shown. Until
-    then it gets nothing but a Hello, and its messages are ignored.
+    then it gets nothing but a Hello, and its messages are ignored. This rule is off if a given
+    loopback endpoint has the port of an advertised address, because the cluster is then local.
 """
 
 from collections.abc import Iterable
@@ -34,17 +36,17 @@ from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
 from .outcomes import NEVER
 
-SURVEY_S = 1.0
-"""How often a survey may ask the same given endpoint."""
+SEARCH_S = 1.0
+"""How often a search may ask the same given endpoint."""
 
-SURVEY_RETRY_S = 0.05
-"""How soon a survey may ask a given endpoint again after its connection has failed."""
+SEARCH_RETRY_S = 0.05
+"""How soon a search may ask a given endpoint again after its connection has failed."""
 
 CONFIRMATION_S = 1.0
 """How long requests wait for an address to be confirmed, before it counts as failed."""
 
 _NO_LINEAGE = -1
-"""What an address has shown if it refuses a Hello, as a node does while it waits to join."""
+"""The lineage recorded for an address that refuses a Hello, as a node that waits to join does."""
 
 _REDIRECTS = ErrorCode.NOT_LEADER, ErrorCode.REGION_NOT_FOUND
 
@@ -103,12 +105,12 @@ class AddressBook:
         self._request_id = request_id
         self._given = given
         self._learned: set[str] = set()
-        self._advertised_by: dict[str, int] = {}  # the node ID for each address in a member list
+        self._node_by_address: dict[str, int] = {}  # according to the member lists
 
         self._failed: set[str] = set()
-        self._answered_by: dict[str, int] = {}  # the node ID on each given endpoint's connection
-        self._sought: set[str] = set()  # the addresses for which the next turn starts a survey
-        self._survey_at = dict.fromkeys(given, -NEVER)
+        self._node_by_endpoint: dict[str, int] = {}  # who has answered on each given connection
+        self._sought: set[str] = set()  # the addresses for which the next turn starts a search
+        self._search_at = dict.fromkeys(given, -NEVER)
 
         self._shown: dict[str, int] = {}  # the lineage on each learned address's connection
         self._confirmations: dict[str, _Confirmation] = {}
@@ -120,13 +122,13 @@ class AddressBook:
         """Return the endpoint to use for an address, which is usually that address itself."""
         if address in self._failed and (node := self.node_at(address)):
             for endpoint in self._given:
-                if self._answered_by.get(endpoint) == node:
+                if self._node_by_endpoint.get(endpoint) == node:
                     return endpoint
         return address
 
     def node_at(self, address: str) -> int:
         """Return the ID of the node that advertises an address, or 0 if that is unknown."""
-        return self._advertised_by.get(address, 0)
+        return self._node_by_address.get(address, 0)
 
     def is_rejected(self, address: str) -> bool:
         """Return whether an unconfirmed address has answered, but not with the right lineage."""
@@ -134,10 +136,10 @@ class AddressBook:
         return has_answered and address in self.unconfirmed
 
     def candidates(self, address: str) -> list[str]:
-        """Return the given endpoints that a survey may still find to replace an address."""
+        """Return the given endpoints that a search may still find to replace an address."""
         if address not in self._failed or not self._may_be_advertised(address):
             return []
-        return [each for each in self._aliases() if each not in self._answered_by]
+        return [each for each in self._aliases() if each not in self._node_by_endpoint]
 
     # Events from the connections
 
@@ -146,7 +148,7 @@ class AddressBook:
 
     def on_closed(self, endpoint: str) -> None:
         """Forget who was at the other end, because the next connection may lead elsewhere."""
-        self._answered_by.pop(endpoint, None)
+        self._node_by_endpoint.pop(endpoint, None)
         if self._shown.pop(endpoint, None) is not None:
             self._update_unconfirmed()
 
@@ -155,7 +157,7 @@ class AddressBook:
         self._failed.add(endpoint)
         self._confirmations.pop(endpoint, None)
         if endpoint in self._given:
-            self._survey_at[endpoint] = min(self._survey_at[endpoint], now + SURVEY_RETRY_S)
+            self._search_at[endpoint] = min(self._search_at[endpoint], now + SEARCH_RETRY_S)
         if self._may_be_advertised(endpoint) and self.translate(endpoint) == endpoint:
             self._sought.add(endpoint)
             self.needs_turn = True
@@ -181,9 +183,9 @@ class AddressBook:
         if isinstance(reply, Welcome):
             self.leader = reply.leader
             if endpoint in self._given:
-                self._answered_by[endpoint] = reply.node
+                self._node_by_endpoint[endpoint] = reply.node
         elif reply.code in _REDIRECTS and self.translate(reply.leader) == endpoint:
-            self._answered_by.pop(endpoint, None)  # a load balancer has chosen another node
+            self._node_by_endpoint.pop(endpoint, None)  # a load balancer has chosen another node
         if reply.leader and reply.leader not in self._learned:
             self._learn([reply.leader])
         if reply.leader in self._failed:
@@ -212,7 +214,7 @@ class AddressBook:
         if self.origin.lineage is None:
             self._sought.update(self._confirmations)
         if self._sought:
-            outgoing += self._survey(now)
+            outgoing += self._search(now)
         self.needs_turn = bool(self.unconfirmed)
         return outgoing
 
@@ -225,26 +227,26 @@ class AddressBook:
     def _on_members(self, members: tuple[ListedMember, ...]) -> None:
         self.origin = self.origin._replace(members=members or self.origin.members)
         current = [member for member in members if member.client and member.kind != "removed"]
-        self._advertised_by |= {member.client: member.node for member in current}
-        if not self._learned.issuperset(self._advertised_by):
-            self._learn(self._advertised_by)
+        self._node_by_address |= {member.client: member.node for member in current}
+        if not self._learned.issuperset(self._node_by_address):
+            self._learn(self._node_by_address)
 
     def _may_be_advertised(self, endpoint: str) -> bool:
         if endpoint in self._given:
-            return endpoint in self._advertised_by
-        return endpoint in self._learned or not self._advertised_by
+            return endpoint in self._node_by_address
+        return endpoint in self._learned or not self._node_by_address
 
     def _aliases(self) -> list[str]:
         """Return the given endpoints that are not advertised, and so may lead to any node."""
-        return [each for each in self._given if each not in self._advertised_by]
+        return [each for each in self._given if each not in self._node_by_address]
 
-    def _survey(self, now: float) -> list[Outgoing]:
+    def _search(self, now: float) -> list[Outgoing]:
         sought, self._sought = self._sought, set()
         needs_lineage = not sought.isdisjoint(self.unconfirmed)
         outgoing: list[Outgoing] = []
         for endpoint in self._given if needs_lineage else self._aliases():
-            if now >= self._survey_at[endpoint]:
-                self._survey_at[endpoint] = now + SURVEY_S
+            if now >= self._search_at[endpoint]:
+                self._search_at[endpoint] = now + SEARCH_S
                 outgoing.append((endpoint, Hello(self._request_id, VERSION)))
                 outgoing.append((endpoint, MembersRequest(self._request_id)))
         return outgoing
@@ -270,7 +272,8 @@ class AddressBook:
     def _is_cluster_local(self) -> bool:
         """Return whether a given loopback endpoint has the port of an advertised address.
 
-        Such a client must follow a recovery, although no given endpoint may ever show its lineage.
+        Such a client must keep working after a recovery has changed the lineage, even if none of
+        its given endpoints has survived.
         """
         given_ports = {_port(each) for each in self._given if _is_loopback_endpoint(each)}
         return not given_ports.isdisjoint(map(_port, self._learned))
@@ -291,7 +294,7 @@ class AddressBook:
         outgoing: list[Outgoing] = []
         for address in [each for each in self._confirmations if each not in self.unconfirmed]:
             outgoing += [(address, message) for message in self._confirmations.pop(address).held]
-            if not self._advertised_by:  # the list may show that the cluster is local
+            if not self._node_by_address:  # the list may show that the cluster is local
                 outgoing.append((address, MembersRequest(self._request_id)))
         return outgoing
 

@@ -191,7 +191,7 @@ def test_a_derived_client_starts_at_the_nodes_that_it_was_told(hidden, seed):
     assert ReadRequest not in client.sent_to(PUBLISHED[0])
 
 
-def test_a_client_with_the_advertised_addresses_makes_no_survey(hidden, seed):
+def test_a_client_with_the_advertised_addresses_makes_no_search(hidden, seed):
     client = Client(NAMES, hidden.at(NAMES), seed=seed)
     for _ in range(2):  # before and after it has listed the members
         client.routes = hidden.at(NAMES)
