@@ -18,6 +18,32 @@ jobs:
     with:
       skip-other-platforms: true # they are not supported, so they must not block a release
 
+  upgrade:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
+        with:
+          persist-credentials: false
+          fetch-depth: 0 # the test runs the code of earlier tags
+      - uses: actions/setup-python@ece7cb06caefa5fff74198d8649806c4678c61a1 # v6.3.0
+        with:
+          python-version: "3.11"
+      - name: Test an upgrade from the previous tag, and a rollback
+        run: |
+          tags=$(bash .ci/previous-tags)
+          if [[ -z $tags ]]; then
+            echo "::notice::There is no earlier tag to upgrade from."
+            exit 0
+          fi
+          make env PYTHON="$(command -v python)"
+          for tag in $tags; do
+            echo "Upgrading from $tag"
+            .venv/bin/pytest tests/cluster/upgrades --upgrade-from "$tag"
+          done
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -68,7 +94,7 @@ jobs:
   # The remaining jobs publish. They run none of the project's code, and each can be run again.
   pypi:
     if: github.event_name == 'push'
-    needs: [test, build]
+    needs: [test, upgrade, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     environment: pypi
@@ -84,7 +110,7 @@ jobs:
 
   registry:
     if: github.event_name == 'push'
-    needs: [test, build]
+    needs: [test, upgrade, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
