@@ -1,10 +1,12 @@
 """Makes the samples of the current feature level: `python -m tests.formats.make`.
 
-It refuses to replace existing ones. "Changing a format" in CONTRIBUTING.md explains why.
+It never replaces one; "Changing a format" in CONTRIBUTING.md explains why. To a level that has its
+samples, it adds only the logs of new scripts in effects/scripts/.
 """
 
 import json
 import os
+import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
@@ -32,6 +34,9 @@ from kvorum.messages.regions import PeerReport, StoreStatus
 from kvorum.sim.regions.simulation import RegionSimulation
 from kvorum.sim.transcript import Transcript
 from tests.formats import application, node
+from tests.formats.effects.recorder import record
+from tests.formats.effects.sample import write_sample
+from tests.formats.effects.scripts import SCRIPTS
 from tests.formats.records import CODECS, describe
 from tests.kv.commands.examples import GOLDEN
 from tests.messages.examples import (
@@ -124,6 +129,24 @@ def _is_table(value: object) -> bool:
 
 def main() -> None:
     directory = Path(__file__).with_name(f"level{FEATURE_LEVEL}")
+    if not directory.exists():
+        make_formats(directory)
+    if not record_logs(directory / "effects"):
+        sys.exit(f"{directory} already has all samples; add a script, or raise the feature level")
+
+
+def record_logs(directory: Path) -> int:
+    """Record the scripts that have no sample yet, and return how many there were."""
+    directory.mkdir(exist_ok=True)
+    files = {directory / f"{name}.xz": script for name, script in SCRIPTS.items()}
+    missing = [file for file in files if not file.exists()]
+    for file in missing:
+        write_sample(file, record(files[file]))
+        print(f"recorded {file}")
+    return len(missing)
+
+
+def make_formats(directory: Path) -> None:
     directory.mkdir()
     lines = [
         json.dumps([kind, data.hex(), describe(CODECS[kind].decode(data))])
