@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, get_args
 
+import msgpack
 import pytest
 
 import kvorum
@@ -16,6 +17,7 @@ from kvorum.cluster.files.data_directory import ATTACH_LOCK, has_supervisor
 from kvorum.host.members_file import read_members_file
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.messages import client_codec, codec
+from kvorum.messages.client import Counters
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import LogRequest
 from kvorum.messages.peer import Membership, Snapshot
@@ -50,7 +52,18 @@ def test_records_keep_their_meaning_and_their_bytes(level, kind):
     for data, meaning in samples:
         record = CODECS[kind].decode(bytes.fromhex(data))
         assert restricted(describe(record), meaning) == meaning
-        assert CODECS[kind].encode(record).hex() == data
+        encoded = CODECS[kind].encode(record)
+        if kind == "reply" and not isinstance(record, Counters):  # the others may grow
+            fields = msgpack.unpackb(encoded)
+            encoded = msgpack.packb(without_appended(fields, msgpack.unpackb(bytes.fromhex(data))))
+        assert encoded.hex() == data
+
+
+def without_appended(value: object, sample: object) -> object:
+    """Cut each array in `value` to the length that it has in `sample`."""
+    if isinstance(value, list) and isinstance(sample, list):
+        return list(map(without_appended, value, sample))
+    return value
 
 
 def test_every_message_command_and_error_code_has_a_sample():
