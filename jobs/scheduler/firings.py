@@ -128,7 +128,8 @@ class JobState(Struct):
     when it starts, and when it claims a firing, because the others may have stopped. If one that
     started later is still running, it then stores its own again, in `adopt_again`.
 
-    In the methods, `since_ms` is when the calling process registered the job.
+    In the methods, `since_ms` is when the calling process registered the job. For `due_ms` and
+    `start`, it is the result of `share_waiting`, which is earlier if firings were waiting then.
     """
 
     schedule: str = ""
@@ -161,24 +162,25 @@ class JobState(Struct):
             self._plan(schedule, since_ms)
 
     def share_waiting(self, schedule: Schedule, since_ms: int) -> int:
-        """Agree with the other processes of the stored schedule on its first waiting firing.
+        """Move `next_ms` back to the earliest firing that the caller knows to be waiting.
 
-        Only running processes know which firings wait while another schedule is stored. A process
-        that starts then stores its schedule from that time on, and an older one corrects this.
+        A process that starts while another schedule is stored plans only from its own start. An
+        older process with the same schedule restores the skipped firings here. The new process then
+        remembers them through the result, in case the other schedule is stored again.
 
         Returns:
-            The time after which the caller must consider firings, even once another schedule is
-            stored. It replaces `since_ms` in later calls of this method, `due_ms` and `start`.
+            The time after which the caller must consider firings. Pass it as `since_ms` to
+            `due_ms`, to `start`, and to the next call of this method.
         """
         if self.schedule != str(schedule):
             return since_ms
         after_ms = max(self.fired_ms, since_ms)
         if after_ms < self.planned_ms:
             self.next_ms = min(self.next_ms, schedule.after(after_ms))
+        just_before_ms = self.next_ms - 1
         # `adopt` may have kept an overdue firing of another schedule.
-        if self.next_ms <= since_ms and schedule.after(self.next_ms - 1) == self.next_ms:
-            return self.next_ms - 1
-        return since_ms
+        is_own_firing = schedule.after(just_before_ms) == self.next_ms
+        return min(since_ms, just_before_ms) if is_own_firing else since_ms
 
     def is_ahead(self, now_ms: int) -> bool:
         """Return whether the next firing was chosen at a time that has not come yet."""

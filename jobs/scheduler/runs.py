@@ -101,7 +101,7 @@ class AsyncJobRunner:
         self._ttl = ttl
         self._holder = process_name()
         self._since_ms: dict[str, int] = {}  # when this process registered each job
-        self._due_after_ms: dict[str, int] = {}  # earlier than that if firings were waiting
+        self._due_after_ms: dict[str, int] = {}  # precedes `_since_ms` if firings were waiting
         self._watch: AsyncWatch | None = None
         self._abort_at = math.inf  # when the grace period ends, on the monotonic clock
         self._supervisors: set[AsyncWakeups] = set()  # one for each run in progress
@@ -188,16 +188,19 @@ class AsyncJobRunner:
         self._since_ms[job.name] = since_ms
         draft.state.follow_clock(job.schedule, since_ms, draft.now_ms)
         draft.state.adopt_again(job.schedule, since_ms, draft.now_ms)
-        due_after_ms = min(self._due_after_ms.get(job.name, since_ms), since_ms)
-        due_after_ms = draft.state.share_waiting(job.schedule, due_after_ms)
-        self._due_after_ms[job.name] = due_after_ms
-        due_ms = draft.state.due_ms(job, due_after_ms)
+        self._share_waiting(job, draft)
+        due_ms = draft.state.due_ms(job, self._due_after_ms[job.name])
         if due_ms <= draft.now_ms and not self.is_stopping:
             await self._claim(job, draft)
             return 0
         # Saving records any attempts that were lost, and any change of the schedule or the clock.
         await drive(self._store.save(draft), self._clerk.call)
         return seconds_until(due_ms, draft.now_ms)
+
+    def _share_waiting(self, job: Definition, draft: Draft) -> None:
+        since_ms = self._since_ms[job.name]
+        due_after_ms = min(self._due_after_ms.get(job.name, since_ms), since_ms)
+        self._due_after_ms[job.name] = draft.state.share_waiting(job.schedule, due_after_ms)
 
     async def _claim(self, job: Definition, draft: Draft) -> None:
         claim = secrets.token_hex(8)
@@ -322,6 +325,9 @@ class AsyncJobRunner:
                     return  # it was lost, or an earlier try was applied
                 outcome: Outcome = "failed" if failure else "succeeded"
                 draft.attempts.append(draft.state.finish(claim, outcome, draft.now_ms, failure))
+                # The run may have blocked this process's visits. Once the claim has ended, a
+                # process that started meanwhile would skip the firings that are waiting here.
+                self._share_waiting(self._jobs[run.name], draft)
                 # In a sharded space, revoking would span regions, and lock keys that others read.
                 is_separate = is_sharded(self._clerk)
                 key = self._store.claim_key(run.name, claim)

@@ -151,7 +151,7 @@ def test_a_process_that_starts_keeps_the_firings_that_wait_in_an_older_one(order
     assert seconds(runs) == [3, 6, 9, 12]
 
 
-def test_an_overdue_firing_that_an_old_process_takes_does_not_backdate_a_new_schedule():
+def test_an_overdue_firing_that_a_new_schedule_lacks_does_not_backdate_it():
     state = JobState()
     old = Process(state, Interval(3), 0, coalesce=False)
     assert seconds(old.run(3_000, finish=False)) == [3]

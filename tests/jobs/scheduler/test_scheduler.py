@@ -178,7 +178,8 @@ def test_the_later_process_stores_its_schedule_again_after_a_firing_or_a_removal
 
 
 @pytest.mark.slow
-def test_starting_beside_a_canary_drops_no_waiting_firing(clerk):
+@pytest.mark.parametrize("blocks_visits", [False, True])
+def test_starting_beside_a_canary_drops_no_waiting_firing(clerk, monkeypatch, blocks_visits):
     fired_ms: list[int] = []
     has_started = threading.Event()
 
@@ -191,6 +192,8 @@ def test_starting_beside_a_canary_drops_no_waiting_firing(clerk):
         scheduler.every(interval, name="bill", coalesce=False)(bill)
     with old, canary:
         until(lambda: fired_ms)
+        if blocks_visits:  # as a run does that holds the GIL
+            monkeypatch.setattr(old._runner, "_try_visit", lambda _: WAIT_S)
         until(lambda: time.time() * 1000 > fired_ms[0] + 500)
         with new:
             started_ms = time.time() * 1000
