@@ -7,7 +7,7 @@ import os
 import signal
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import chdir, nullcontext
+from contextlib import chdir
 from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -30,7 +30,6 @@ from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
 from kvorum.host.internal_errors import COPY_VARIABLE  # noqa: E402
 from kvorum.platforms.descriptors import raise_descriptor_limit  # noqa: E402
 from tests import RESERVATIONS, ROOT  # noqa: E402
-from tests.support.hidden_addresses import hidden_addresses  # noqa: E402
 from tests.support.workers import worker_count  # noqa: E402
 
 # The processes that tests start import `kvorum` and `tests` from this checkout.
@@ -100,7 +99,13 @@ def _forbid_default_ports() -> Iterator[None]:
 
 @pytest.fixture(scope="session", autouse=True)
 def _hide_addresses(pytestconfig: pytest.Config) -> Iterator[None]:
-    with hidden_addresses() if pytestconfig.getoption("--hide-addresses") else nullcontext():
+    if not pytestconfig.getoption("--hide-addresses"):
+        yield
+        return
+    # The mutants run in a copy of the sources that lacks the packages which this imports.
+    from tests.support.hidden_addresses import hidden_addresses  # noqa: PLC0415
+
+    with hidden_addresses():
         yield
 
 
