@@ -187,11 +187,12 @@ def test_starting_beside_a_canary_drops_no_waiting_firing(clerk, monkeypatch, bl
         fired_ms.append(round(run.scheduled_at.timestamp() * 1000))
         has_started.wait(WAIT_S)
 
-    old, canary, new = (Scheduler(clerk, "canary") for _ in range(3))
+    old, canary, new = (Scheduler(clerk, f"canary-{blocks_visits}") for _ in range(3))
     for scheduler, interval in (old, 0.2), (canary, 10**9), (new, 0.2):
         scheduler.every(interval, name="bill", coalesce=False)(bill)
-    with old, canary:
-        until(lambda: fired_ms)
+    with old, ExitStack() as stack:
+        until(lambda: fired_ms)  # first, or the canary could take this firing once it is overdue
+        stack.enter_context(canary)
         if blocks_visits:  # as a run does that holds the GIL
             monkeypatch.setattr(old._runner, "_try_visit", lambda _: WAIT_S)
         until(lambda: time.time() * 1000 > fired_ms[0] + 500)
