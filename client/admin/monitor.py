@@ -1,7 +1,6 @@
 """The status of a whole cluster, and the monitor that discovers its nodes and polls them."""
 
 from collections.abc import Container, Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from itertools import combinations
 from typing import NamedTuple, Self
@@ -497,7 +496,7 @@ class ClusterMonitor:
 
     def can_connect(self, node: NodeAddress) -> bool:
         """Return whether the public key is known, or is not needed for this node."""
-        return bool(self._encryption.trusted) or not self._encryption.covers(node.client)
+        return _has_key_for(node.client, self._encryption)
 
     def _processes(self) -> Processes:
         return {}
@@ -565,10 +564,9 @@ class ClusterMonitor:
         self._unconfigured = {}
         for member in members:
             node, client = member.node, member.client
-            with suppress(ValueError):  # clients can write these entries
-                if member.kind != "removed" and parse_endpoints([client]) == [client]:
-                    address = _client_address(member.name or _UNNAMED.format(node), node, client)
-                    self._unconfigured[node] = earlier.get(node, address)
+            if member.kind != "removed" and _is_endpoint(client):
+                address = _client_address(member.name or _UNNAMED.format(node), node, client)
+                self._unconfigured[node] = earlier.get(node, address)
         self._update_endpoints()
         return (self.known, self._nodes) != before
 
@@ -656,29 +654,72 @@ def monitor_of(
     with_counters: bool = False,
     timeout_s: float = TIMEOUT_S,
 ) -> ClusterMonitor:
-    """Return a monitor of the cluster that most of the nodes from `identify` belong to."""
-    seen = [(node.report.status, node.address) for node in nodes if node.report]
-    clusters = [(status.cluster, status.cluster_id) for status, _ in seen]
+    """Return a monitor of the cluster that most of the nodes from `identify` belong to.
+
+    Unless every member has answered, an endpoint may be a load balancer, whose next connection
+    leads to another node. A node is then polled at its advertised address if the same process
+    answers there, and otherwise at the endpoint where it has answered.
+    """
+    seen = [(node.report, node.address) for node in nodes if node.report]
+    clusters = [(report.status.cluster, report.status.cluster_id) for report, _ in seen]
     name, cluster_id = max(clusters, key=clusters.count, default=("", ""))
-    # Several endpoints may lead to one node.
-    own = {status.node: address for status, address in seen if status.cluster_id == cluster_id}
-    addresses = tuple(own.values())
-    known = KnownMembers(cluster_id)
-    foreign = {address.client for status, address in seen if status.cluster_id != cluster_id}
+    foreign = {address.client for report, address in seen if report.status.cluster_id != cluster_id}
     given = tuple(node.endpoint for node in nodes if node.endpoint not in foreign)
+    own = [(report, address) for report, address in seen if address.client not in foreign]
+    # Several endpoints may lead to one node.
+    addresses = {address.node_id: address for _, address in own}
+    statuses = {address.node_id: report.status for report, address in own}
     # A node that waits to join sends no Welcome, so its advertised address cannot be translated.
-    waiting = {status.node for status, _ in seen if status.role not in ROLES}
+    waiting = {node for node, status in statuses.items() if status.role not in ROLES}
+
+    _, members = latest_members(report for report, _ in own)
+    advertised = {member.node: member.client for member in members if member.kind != "removed"}
+    has_every_member = advertised.keys() <= addresses.keys()
+    suspects = set() if has_every_member else (addresses.keys() & advertised.keys()) - waiting
+    elsewhere = {node for node in suspects if advertised[node] != addresses[node].client}
+    expected = {advertised[node]: statuses[node] for node in elsewhere}
+    direct = _find_same_processes(expected, encryption, timeout_s)
     return ClusterMonitor(
         name,
-        addresses,
-        known,
+        tuple((addresses | direct).values()),
+        KnownMembers(cluster_id),
         encryption,
         with_counters=with_counters,
         has_config=False,
         timeout_s=timeout_s,
-        origin=Origin(given),
-        pinned=waiting,
+        # The monitor may no longer poll a given endpoint, from which it would learn the members.
+        origin=Origin(given, members if direct else ()),
+        pinned=waiting | (elsewhere - direct.keys()),
     )
+
+
+def _find_same_processes(
+    expected: Mapping[str, Status], encryption: Encryption, timeout_s: float
+) -> dict[int, NodeAddress]:
+    """Return, by node ID, the endpoints at which the process with the expected status answers."""
+
+    def process(status: Status) -> tuple[str, int, int]:
+        return status.cluster_id, status.node, status.pid  # a restored copy has another pid
+
+    usable = [each for each in expected if _is_endpoint(each) and _has_key_for(each, encryption)]
+    nodes = identify(usable, encryption, timeout_s) if usable else []
+    return {
+        node.id: node.address
+        for node in nodes
+        if node.report and process(node.report.status) == process(expected[node.endpoint])
+    }
+
+
+def _is_endpoint(advertised: str) -> bool:
+    """Return whether an address from the member list, which clients can write, is valid."""
+    try:
+        return parse_endpoints([advertised]) == [advertised]
+    except ValueError:
+        return False
+
+
+def _has_key_for(endpoint: str, encryption: Encryption) -> bool:
+    return bool(encryption.trusted) or not encryption.covers(endpoint)
 
 
 def _client_address(name: str, node_id: int, endpoint: str) -> NodeAddress:

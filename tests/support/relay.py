@@ -3,6 +3,7 @@
 import socket
 import threading
 from contextlib import suppress
+from itertools import cycle
 from typing import Self
 
 from kvorum.config import split_endpoint
@@ -11,14 +12,15 @@ from kvorum.config import split_endpoint
 class Relay:
     """Forwards the connections to a loopback port to `target`. Use it as a context manager.
 
+    With a list of targets, it is a load balancer that takes them in turn.
+
     Attributes:
         endpoint: Where it listens.
         accepted: How many connections it has accepted.
     """
 
-    def __init__(self, target: str, port: int = 0) -> None:
-        host, target_port = split_endpoint(target)
-        self._target = host, int(target_port)
+    def __init__(self, target: str | list[str], port: int = 0) -> None:
+        self._targets = cycle([target] if isinstance(target, str) else target)
         self._listener = socket.create_server(("127.0.0.1", port))
         self.endpoint = f"127.0.0.1:{self._listener.getsockname()[1]}"
         self.accepted = 0
@@ -48,8 +50,9 @@ class Relay:
                 self._connect(near, self.accepted)
 
     def _connect(self, near: socket.socket, number: int) -> None:
+        host, port = split_endpoint(next(self._targets))
         try:
-            far = socket.create_connection(self._target)
+            far = socket.create_connection((host, int(port)))
         except OSError:
             near.close()
             return

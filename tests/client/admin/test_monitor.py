@@ -1,5 +1,9 @@
 """How the monitor follows a cluster's members, and tells slow nodes from dead ones."""
 
+from unittest.mock import patch
+
+import pytest
+
 from kvorum.actors.clerk.poller import (
     NO_RATES,
     SILENCE_S_MIN,
@@ -8,8 +12,9 @@ from kvorum.actors.clerk.poller import (
     NodeReport,
     rates_between,
 )
-from kvorum.client.admin.monitor import ClusterMonitor
-from kvorum.config import local_nodes
+from kvorum.client.admin import monitor as monitor_module
+from kvorum.client.admin.monitor import ClusterMonitor, NodeStatus, monitor_of
+from kvorum.config import NodeAddress, local_nodes
 from kvorum.messages.client import ListedMember, Status
 from kvorum.net.curve import WITHOUT_KEY
 
@@ -56,3 +61,57 @@ def test_the_members_and_their_addresses_come_from_the_most_up_to_date_node(monk
 
     assert (status.kind(3), status.endpoint(3)) == ("learner", "127.0.0.1:3")
     assert status.listed_index == 9
+
+
+TUNNEL_PORT = 17_101
+MEMBERS = (
+    ListedMember(1, "voter", "node1", "127.0.0.1:17001", "127.0.0.1:17201"),  # added later
+    ListedMember(2, "voter", "", "127.0.0.1:17002", ""),
+    ListedMember(3, "removed", "", "", ""),
+)
+
+
+def answer_at(port, members=MEMBERS, *, node=1, pid=7, cluster_id="original"):
+    """Return what `identify` finds at a port."""
+    status = Status(1, "kvorum", node, f"node{node}", "follower", 0, 1, 9, 9, 9, 0, 0, pid)
+    status = status._replace(cluster_id=cluster_id)
+    address = NodeAddress(status.name, status.node, "127.0.0.1", port, 0)
+    return NodeStatus(address, NodeReport(status, 0, members))
+
+
+def port_of_first_node(given):
+    """Return where the monitor polls node 1, once it has read that node's member list."""
+    with monitor_of(given, WITHOUT_KEY) as monitor:
+        reports = {monitor.status().endpoint(1): given[0].report}
+        with patch.object(monitor.poller, "reports", return_value=reports):
+            return monitor.poll(0, only=()).nodes[0].address.client_port
+
+
+@pytest.mark.parametrize(
+    ("at_advertised_address", "expected"),
+    [
+        pytest.param([answer_at(17_001)], 17_001, id="the same process"),
+        pytest.param([answer_at(17_001, pid=8)], TUNNEL_PORT, id="a restored copy"),
+        pytest.param([answer_at(17_001, cluster_id="other")], TUNNEL_PORT, id="another cluster"),
+        pytest.param([answer_at(17_001, node=2)], TUNNEL_PORT, id="another node"),
+        pytest.param([], TUNNEL_PORT, id="nothing"),
+    ],
+)
+def test_a_node_keeps_its_given_endpoint_unless_its_process_answers_directly(
+    monkeypatch, at_advertised_address, expected
+):
+    monkeypatch.setattr(monitor_module, "identify", lambda *_: at_advertised_address)
+    assert port_of_first_node([answer_at(TUNNEL_PORT)]) == expected
+
+
+def test_no_advertised_address_is_tried_if_every_member_has_answered(monkeypatch):
+    monkeypatch.delattr(monitor_module, "identify")
+    members = (MEMBERS[0]._replace(name="", peer=""), *MEMBERS[1:])
+    given = [answer_at(TUNNEL_PORT, members), answer_at(17_102, members, node=2)]
+    assert port_of_first_node(given) == TUNNEL_PORT
+
+
+@pytest.mark.parametrize("advertised", ["192.0.2.1:7101", "no port:"], ids=["no key", "invalid"])
+def test_an_advertised_address_that_cannot_be_used_is_not_an_error(advertised):
+    members = (ListedMember(1, "voter", "", advertised, ""), MEMBERS[1])
+    assert port_of_first_node([answer_at(TUNNEL_PORT, members)]) == TUNNEL_PORT

@@ -1,4 +1,4 @@
-"""Clients that reach the nodes through published ports or tunnels."""
+"""Clients that reach the nodes through published ports, tunnels or a load balancer."""
 
 import json
 import socket
@@ -54,6 +54,20 @@ async def test_clerks_and_commands_need_only_the_published_ports(forwarded):
         cluster.processes[1].kill()
         await clerk.space("orders").put("a", "after")
         assert (await anext(events)).key == b"a"
+
+
+def test_commands_see_every_node_through_a_load_balancer(forwarded):
+    cluster = forwarded(3)
+    cluster.start()
+    with ExitStack() as stack:
+        for advertised, published in zip(cluster.advertised, cluster.published, strict=True):
+            stack.enter_context(Relay(published, int(split_endpoint(advertised)[1])))
+        balancer = stack.enter_context(Relay(cluster.published))
+        status = cluster.run(KVORUM, "status", "--json", endpoints=[balancer.endpoint])
+
+    shown = {node["client"]: node["pid"] for node in json.loads(status)["nodes"]}
+    pids = [process.pid for process in cluster.processes.values()]
+    assert shown == dict(zip(cluster.advertised, pids, strict=True))
 
 
 def test_the_statuses_list_each_node_once(forwarded):
