@@ -2,7 +2,6 @@
 
 import os
 import signal
-import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -25,7 +24,7 @@ from ..net.addresses import is_local
 from ..net.keys import FILE as KEY_FILE
 from ..net.keys import LOST_KEY_ADVICE, make_key, read_cluster_id, read_key
 from ..platforms.clocks import wait_until
-from ..platforms.processes import pid_namespace
+from ..platforms.processes import interpreter, pid_namespace
 from ..storage.identity import node_directories
 from .control import send_request
 from .files.data_directory import (
@@ -313,13 +312,6 @@ class ClusterHandle(NamedTuple):
                 " node: list those nodes in the config file under these names, or use another data"
                 " directory"
             )
-
-
-def interpreter() -> Path:
-    """Return the Python that runs this process."""
-    python = Path(sys.executable)
-    is_python = python.name.lower().startswith("python")  # uWSGI reports its own executable
-    return python if is_python else Path(sys.exec_prefix, "bin", "python3")
 
 
 def environment_without_settings() -> dict[str, str]:

@@ -19,6 +19,7 @@ from ..client.admin.status import leadership
 from ..client.clerk import AsyncClerk
 from ..client.errors import KvorumError, PermissionDenied
 from ..client.target import TIMEOUT_S
+from ..concurrency.threads import check_uwsgi_allows_threads
 from ..config import Config, ConfigError
 from ..kv.clerk.op.values import Duration, to_seconds
 from ..messages.supervisor import ChildState
@@ -64,6 +65,7 @@ class Cluster:
             UnsupportedPlatform: This is Windows.
         """
         check_platform()
+        check_uwsgi_allows_threads()
         self._processes: dict[str, Child] = {}
         self.directory = Path(tempfile.mkdtemp(prefix="kvorum-"))
         make_key(self.directory)

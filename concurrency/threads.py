@@ -112,6 +112,32 @@ def _check_can_start(name: str) -> None:
             "`threading` has been patched in a way that Kvorum does not support;"
             " use gevent.monkey.patch_all(), or no patch"
         )
+    check_uwsgi_allows_threads()
+
+
+def check_uwsgi_allows_threads() -> None:
+    """Raise RuntimeError if uWSGI runs no threads, or is going to fork this process.
+
+    uWSGI forks without taking the GIL, so a worker hangs if another thread held it. To reload, the
+    master closes all descriptors, which makes libzmq's threads abort it.
+
+    `start_thread` checks this. Call it before starting a thread in another way, or a process that
+    a thread would have to look after.
+    """
+    uwsgi: Any = sys.modules.get("uwsgi")
+    if type(getattr(uwsgi, "masterpid", None)) is not BuiltinFunctionType:
+        return  # a directory or a stub may be imported under that name
+
+    if master_pid := uwsgi.masterpid():
+        will_fork = master_pid == current_process().pid
+    else:  # the first process loads the application, forks the others, and becomes worker 1
+        will_fork = uwsgi.worker_id() == 0 and uwsgi.numproc > 1
+    if will_fork or not uwsgi.has_threads:
+        problem = "is going to fork this process" if will_fork else "runs no threads"
+        raise RuntimeError(
+            f"Kvorum cannot start its threads, because uWSGI {problem};"
+            " set `lazy-apps = true` and `enable-threads = true` in uWSGI's configuration"
+        )
 
 
 def _call_uninterrupted(start: Callable[[], None]) -> None:

@@ -5,10 +5,12 @@ import os
 import re
 import signal
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 from .system import PROC, libc
@@ -17,6 +19,13 @@ PARENT_POLL_S = 0.1
 _DAEMON_NAME = "kvorum-embedded"
 _PR_SET_PDEATHSIG, _PR_GET_PDEATHSIG = 1, 2
 _PR_SET_CHILD_SUBREAPER = 36
+
+
+def interpreter() -> Path:
+    """Return the Python that runs this process."""
+    python = Path(sys.executable)
+    is_python = python.name.lower().startswith("python")  # uWSGI reports its own executable
+    return python if is_python else Path(sys.exec_prefix, "bin", "python3")
 
 
 def child_options() -> dict[str, Any]:

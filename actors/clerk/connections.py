@@ -17,6 +17,7 @@ import zmq
 
 from ...concurrency.forks import PerProcess
 from ...concurrency.relay import logger
+from ...concurrency.threads import check_uwsgi_allows_threads
 from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.addresses import Origin
 from ...kv.clerk.admin import NodeRequest
@@ -309,6 +310,7 @@ class Connections:
         diagnose: bool = True,
         tracks_acceptance: bool = False,
     ) -> None:
+        check_uwsgi_allows_threads()  # libzmq and the resolver start threads
         self.core = ClerkCore(
             target.endpoints,
             SystemRandom(),

@@ -14,6 +14,7 @@ from ...client.codecs import resolve_codec
 from ...client.opening import Opening
 from ...client.options import OpenOptions
 from ...client.target import TIMEOUT_S, parse_endpoints
+from ...concurrency.threads import check_uwsgi_allows_threads
 from ...config import (
     is_ip_address,
     strict_yaml,  # noqa: F401 - or `open` would import it, to read the settings
@@ -137,9 +138,14 @@ def open_async(
         >>> async with kvorum.open_async("./app-data") as db:
         ...     await db.put("greeting", "hello")
     """
-    # If the caller is cancelled, the thread still opens the clerk. Nothing refers to that clerk,
-    # so it is garbage-collected, which detaches it from the node.
-    return Opening(asyncio.to_thread(_open, AsyncClerk, path, address, join, key, codec, timeout))
+
+    async def open_on_thread() -> AsyncClerk[Any]:
+        check_uwsgi_allows_threads()
+        # If the caller is cancelled, the thread still opens the clerk. Nothing refers to that
+        # clerk, so it is garbage-collected, which detaches it from the node.
+        return await asyncio.to_thread(_open, AsyncClerk, path, address, join, key, codec, timeout)
+
+    return Opening(open_on_thread())
 
 
 def _open(

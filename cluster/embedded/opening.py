@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from ...client.target import parse_endpoints
+from ...concurrency.threads import check_uwsgi_allows_threads
 from ...config import ConfigError
 from ...net.keys import ClusterKey, import_key, read_key
 from ...platforms.files import make_directory
@@ -24,6 +25,7 @@ def attach(
     key: str | None = None,
 ) -> Attachment:
     """Attach to a directory's node, with the arguments and exceptions of `kvorum.open`."""
+    check_uwsgi_allows_threads()
     if join is not None and (address is None or key is None):
         raise ValueError("join needs this host's address, and the key from `kvorum key export`")
     endpoint = "" if address is None else _parse_address(address)

@@ -16,7 +16,7 @@ from ...host.markers.outdated import describe_outdated
 from ...messages.supervisor import ChildState
 from ...net.addresses import is_local
 from ...platforms.clocks import POLL_INTERVAL_S, wait_until
-from ...platforms.processes import reap_daemons
+from ...platforms.processes import interpreter, reap_daemons
 from ..files.data_directory import has_running_node, has_supervisor, try_lock
 from ..files.logs import log_path
 from ..handle import (
@@ -25,7 +25,6 @@ from ..handle import (
     NoSupervisorError,
     Selector,
     environment_without_settings,
-    interpreter,
 )
 from ..launch.detach import start_daemon
 from . import directory

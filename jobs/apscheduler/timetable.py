@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from ...client import Clerk, ClerkClosed, Compacted
+from ...concurrency.threads import check_uwsgi_allows_threads
 from ..integration import SKEW_MAX
 from .record import Record, logger
 
@@ -33,6 +34,7 @@ class Timetable:
     def __init__(
         self, connect: Callable[[], Clerk[bytes]], prefix: bytes, on_change: Callable[[], None]
     ) -> None:
+        check_uwsgi_allows_threads()
         self._connect = connect
         self._prefix = prefix
         self._on_change = on_change

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from ...concurrency.forks import current_process
 from ...concurrency.threads import park_if_forked, start_thread
-from ...platforms.processes import descendants
+from ...platforms.processes import descendants, interpreter
 from . import guardian
 from .channel import Channel, Logged, Returned
 from .child_errors import ErrorRebuilder
@@ -142,14 +142,15 @@ class ChildProcess:
 
 
 def _start_guardian() -> "subprocess.Popen[bytes]":
-    command = [sys.executable, "-I", "-S", guardian.__file__, str(current_process().pid)]
+    command = [str(interpreter()), "-I", "-S", guardian.__file__, str(current_process().pid)]
     return subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)  # noqa: S603
 
 
 def _start_child(descriptors: list[int], group: int) -> "subprocess.Popen[bytes]":
     flags = ["-O"] * sys.flags.optimize + [f"-Xutf8={sys.flags.utf8_mode}"]
     flags += [f"-W{option}" for option in sys.warnoptions]
-    command = [sys.executable, *flags, "-c", _PROGRAM, *map(str, descriptors), *map(str, sys.path)]
+    arguments = [*map(str, descriptors), *map(str, sys.path)]
+    command = [str(interpreter()), *flags, "-c", _PROGRAM, *arguments]
     return subprocess.Popen(  # noqa: S603 - our own program
         command, stdin=subprocess.DEVNULL, pass_fds=descriptors, process_group=group
     )

@@ -13,6 +13,7 @@ from ...client.hints import ProcessLocal
 from ...client.link import drive
 from ...client.recipes.base import check_clerk
 from ...client.recipes.common import key_prefix
+from ...concurrency.threads import check_uwsgi_allows_threads
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.values import to_milliseconds
@@ -145,6 +146,7 @@ class AsyncScheduler(ProcessLocal):
             TypeError: A child process cannot load a job that has `processes=True`.
         """
         check_not_importing("start")
+        check_uwsgi_allows_threads()
         if self.is_running:
             raise UsageError(f"{self!r} is already running")
         runner = self._latest_runner = AsyncJobRunner(

@@ -127,8 +127,9 @@ def test_the_client_loads_nothing_from_jobs():
 
 def test_integrations_use_only_the_public_client():
     public = {f"kvorum.client.{name}" for name in kvorum.__all__}
+    allowed = public | {"kvorum.concurrency.threads.check_uwsgi_allows_threads"}  # for own threads
     used = imports(*INTEGRATIONS)
-    assert {each.name for each in used if each.package not in (None, "jobs")} <= public
+    assert {each.name for each in used if each.package not in (None, "jobs")} <= allowed
 
 
 def test_commands_do_not_import_the_state_machine():

@@ -12,6 +12,7 @@ from ....client.errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailab
 from ....client.hints import ProcessLocal
 from ....client.recipes._sync.base import check_clerk
 from ....client.recipes.common import key_prefix
+from ....concurrency.threads import check_uwsgi_allows_threads
 from ....kv.clerk import op
 from ....kv.clerk.op import Text
 from ....kv.clerk.op.values import to_milliseconds
@@ -144,6 +145,7 @@ class Scheduler(ProcessLocal):
             TypeError: A child process cannot load a job that has `processes=True`.
         """
         check_not_importing("start")
+        check_uwsgi_allows_threads()
         if self.is_running:
             raise UsageError(f"{self!r} is already running")
         runner = self._latest_runner = JobRunner(self._clerk, self._store, self._jobs, self._ttl)
