@@ -6,6 +6,7 @@ directory's own node, and members.json lists the others.
 
 import os
 import secrets
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,8 @@ from ...config import (
     Config,
     NodeAddress,
     checked_node,
+    is_ip_address,
+    is_loopback,
     split_endpoint,
     without_address,
 )
@@ -32,6 +35,9 @@ from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, Wron
 
 DEBIAN_OWN_HOST = "127.0.1.1"
 """What a Debian or Ubuntu machine resolves its own name to. Other hosts get its real address."""
+
+EVERY_INTERFACE = "::"
+"""The listen address that stands for all IPv4 and IPv6 addresses."""
 
 _HARMLESS_FILES = {"lost+found", ".DS_Store", ".gitkeep", ".keep", GITIGNORE}
 _SETUP_FILES = (FIRST_START.name, keys.FILE, members_file.FILE, EMBEDDED_CONFIG, SOCKETS)
@@ -117,12 +123,18 @@ def create_member(
 def set_address(data: Path, node: NodeAddress) -> None:
     """Record a new address for the directory's node, which must be stopped."""
     LAST_ADDRESS.remove(data / node.name)  # the caller has checked the move
-    settings = yaml.safe_load((data / EMBEDDED_CONFIG).read_text())
+    settings = _read_config(data)
     zone = settings["nodes"][0].get("zone", "")
     _write_config(data, settings, node._replace(zone=zone))
     known = members_file.read_members_file(data)
     updated = tuple(node if other.node_id == node.node_id else other for other in known.updated)
     members_file.write_members_file(data, known._replace(updated=updated))
+
+
+def changes_listen_address(data: Path, node: NodeAddress) -> bool:
+    """Return whether `set_address` would add or remove `host.listen_address`."""
+    settings = _read_config(data)
+    return _host_section(settings, node.host) != (settings.get("host") or {})
 
 
 def node_at(endpoint: str, node_id: int = 1, name: str = "") -> NodeAddress:
@@ -134,8 +146,25 @@ def node_at(endpoint: str, node_id: int = 1, name: str = "") -> NodeAddress:
     return checked_node("address", node)
 
 
-def has_free_ports(node: NodeAddress) -> bool:
-    return is_free(node.client_port, node.host) and is_free(node.peer_port, node.host)
+def is_own_name(host: str) -> bool:
+    """Return whether `host` is a name of this machine that other hosts may resolve differently.
+
+    This machine may resolve it to loopback or to another interface, so a node with this name must
+    listen on all of them.
+    """
+    name = host.lower()
+    if is_ip_address(name) or name.startswith("localhost") or name.endswith(".localhost"):
+        return False
+    own_name = socket.gethostname().lower()
+    if name == own_name:
+        return True
+    addresses = look_up(name)
+    has_own_label = name.partition(".")[0] == own_name.partition(".")[0]
+    return addresses[0] == DEBIAN_OWN_HOST or (has_own_label and any(map(is_loopback, addresses)))
+
+
+def has_free_ports(node: NodeAddress, host: str) -> bool:
+    return is_free(node.client_port, host) and is_free(node.peer_port, host)
 
 
 def ensure_file(data: Path, file: Path) -> None:
@@ -162,16 +191,30 @@ def _new_settings(cluster: str) -> dict[str, Any]:
     }
 
 
+def _host_section(settings: dict[str, Any], host: str) -> dict[str, Any]:
+    """Return the `host` section of the settings, as it must be once the node's host is `host`."""
+    section = dict(settings.get("host") or {})
+    old_host = settings["nodes"][0].get("host", "localhost") if "nodes" in settings else host
+    # Any such name may have been the machine's own, because machines can be renamed.
+    leaves_name = old_host not in {host, "localhost"} and not is_ip_address(old_host)
+    if leaves_name and section.get("listen_address") == EVERY_INTERFACE:
+        del section["listen_address"]
+    if is_own_name(host):
+        section.setdefault("listen_address", EVERY_INTERFACE)
+    return section
+
+
+def _read_config(data: Path) -> dict[str, Any]:
+    settings: dict[str, Any] = yaml.safe_load((data / EMBEDDED_CONFIG).read_text())
+    return settings
+
+
 def _write_config(data: Path, settings: dict[str, Any], node: NodeAddress) -> None:
     entry = node._asdict() if node.client_port else {"name": node.name, "node_id": node.node_id}
     entry["id"] = entry.pop("node_id")
     if not node.zone:
         entry.pop("zone", None)
-    settings = {**settings, "nodes": [entry]}
-    if (
-        node.client_port
-        and node.host != DEBIAN_OWN_HOST
-        and look_up(node.host)[0] == DEBIAN_OWN_HOST
-    ):
-        settings.setdefault("host", {"listen_address": "::"})
+    settings = {**settings, "nodes": [entry], "host": _host_section(settings, node.host)}
+    if not settings["host"]:
+        del settings["host"]
     write_private_file(data / EMBEDDED_CONFIG, yaml.safe_dump(settings, sort_keys=False))

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from ...client.target import parse_endpoints
 from ...concurrency.threads import check_uwsgi_allows_threads
-from ...config import ConfigError
+from ...config import ConfigError, NodeAddress
 from ...net.keys import ClusterKey, import_key, read_key
 from ...platforms.files import make_directory
 from ..files.data_directory import has_supervisor, is_attached
@@ -96,7 +96,7 @@ def _find_cluster(
         )
     node = directory.node_at(endpoint)
     try:
-        startup.check_can_listen(node)
+        startup.check_can_listen(node, is_new=True)
     except OpenError:
         if directory.is_empty(data):  # or else another worker has just started the node
             raise
@@ -109,9 +109,12 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
     """Give the directory's node the address `endpoint`, unless it has that or was removed."""
     data, nodes = cluster.data, cluster.config.nodes
     old = next((node for node in nodes if node.name == cluster.embedded_node), None)
-    if old is None or old.client.lower() == endpoint:
-        if old and not has_supervisor(data):
+    if old is None:
+        return
+    if old.client.lower() == endpoint:
+        if not has_supervisor(data):
             joining.check_not_a_copy(cluster, others)
+        _follow_member_move(cluster, old)
         return
     if old.client_port and is_attached(data):
         raise DirectoryLocked(
@@ -120,7 +123,10 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
         )
     key, new = read_key(data), directory.node_at(endpoint, old.node_id, old.name)
     startup.check_installed(data)
-    startup.check_can_listen(new)
+    if has_supervisor(data) and new.client_port == old.client_port:
+        startup.check_is_local(new)  # the node itself may have these ports on all interfaces
+    else:
+        startup.check_can_listen(new)
     if cluster.known_members().updated:
         members = [node.client for node in nodes if node != old]
         if not members or joining.find_cluster(members, key).member_at(endpoint) != new:
@@ -132,3 +138,14 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
     if has_supervisor(data):
         cluster.stop_supervisor()
     directory.set_address(data, new)
+
+
+def _follow_member_move(cluster: ClusterHandle, node: NodeAddress) -> None:
+    """Adapt the listen address after `kvorum member move`, which changes only members.json."""
+    data = cluster.data
+    has_moved = node.host != cluster.configured[0].host
+    if has_moved and cluster.runs(node) and directory.changes_listen_address(data, node):
+        startup.check_installed(data)
+        if has_supervisor(data):
+            cluster.stop_supervisor()
+        directory.set_address(data, node)

@@ -59,10 +59,19 @@ def startup_lock(data: Path) -> Iterator[None]:
         os.close(lock)
 
 
-def check_can_listen(node: NodeAddress) -> None:
+def check_is_local(node: NodeAddress) -> None:
     if not is_local(node.host):
         raise OpenError(f"{node.host} is not an address of this host: check `address`")
-    if not wait_until(lambda: directory.has_free_ports(node), RELEASE_S):
+
+
+def check_can_listen(node: NodeAddress, *, is_new: bool = False) -> None:
+    """Raise `OpenError` unless the node's host is this one, and its ports are free there.
+
+    A new node has no settings yet, so its name decides whether it needs them on every interface.
+    """
+    check_is_local(node)
+    host = directory.EVERY_INTERFACE if is_new and directory.is_own_name(node.host) else node.host
+    if not wait_until(lambda: directory.has_free_ports(node, host), RELEASE_S):
         raise OpenError(
             f"{node.client} or {node.peer} is in use: stop the program that listens there, or"
             " choose another port"

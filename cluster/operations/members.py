@@ -32,6 +32,7 @@ from ...config import (
     NodeAddress,
     check_ports,
     checked_node,
+    is_ip_address,
     is_loopback,
     join_endpoint,
     member_address,
@@ -648,7 +649,10 @@ class MemberChanges:
         configured = {each.name: each.peer for each in self._cluster.configured}
         if configured.get(node.name) == node.peer:
             return  # the node itself may be listening there, for a leader
-        own = {before.client_port, before.peer_port} if before.host == node.host else set()
+        # Under one of this machine's names, the node may be listening on all interfaces.
+        has_local_name = not is_ip_address(before.host) and is_local(before.host)
+        may_hold_ports = before.host == node.host or has_local_name
+        own = {before.client_port, before.peer_port} if may_hold_ports else set()
         for port in sorted({node.client_port, node.peer_port} - own):
             if is_local(node.host) and not is_free(port, node.host):
                 raise ConfigError(f"port {port} is in use by another program: choose another")
