@@ -13,6 +13,9 @@ from typing import NamedTuple
 from .client import PlacementProblems, reported_release
 from .remedies import ALARMS
 
+STALL_S = 10
+"""For how long an entry may stay uncommitted, or missing on a voter, before that is reported."""
+
 
 class DiskReport(NamedTuple):
     """The state of a node's disk and files."""
@@ -79,6 +82,17 @@ class RegionsReport(NamedTuple):
     repairs_without_room: int | None
 
 
+class ReplicationReport(NamedTuple):
+    """What has become of the entries of `STALL_S` ago, in the regions that a node leads.
+
+    The system region counts as one of them. The mappings have a number of regions by node ID.
+    """
+
+    stalled_regions: int | None  # those that have not committed their entry
+    stalled_by: Mapping[int, int]  # the voters that lack the entry of a stalled region
+    late: Mapping[int, int]  # the followers that vote, and lack the entry of any other region
+
+
 class NodeHealth(NamedTuple):
     """Everything in one reading of a node's counters that a decision depends on."""
 
@@ -105,6 +119,7 @@ class NodeHealth(NamedTuple):
     gateway: GatewayReport
     regions: RegionsReport
     placement: PlacementProblems  # empty unless the counters came in a `HealthResponse`
+    replication: ReplicationReport
 
     @property
     def is_reported(self) -> bool:
@@ -137,6 +152,7 @@ def health_of(
         gateway=_gateway(counters),
         regions=_regions(counters),
         placement=placement or PlacementProblems(),
+        replication=_replication(counters),
     )
 
 
@@ -200,6 +216,14 @@ def _regions(counters: Mapping[str, int]) -> RegionsReport:
         exposed=counters.get("regions_exposed"),
         always_exposed=counters.get("regions_always_exposed"),
         repairs_without_room=counters.get("repairs_without_room"),
+    )
+
+
+def _replication(counters: Mapping[str, int]) -> ReplicationReport:
+    return ReplicationReport(
+        stalled_regions=counters.get("stalled_regions"),
+        stalled_by=_numbered(counters, "stalled_by_"),
+        late=_numbered(counters, "late_regions_"),
     )
 
 

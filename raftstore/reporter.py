@@ -13,6 +13,7 @@ from ..messages.peer import SYSTEM_REGION, PeerMessage
 from ..raft.state.record import LEADER
 from .delay_monitor import DelayMonitor
 from .peer import Peer
+from .stalls import StallDetector
 from .trace import MessageTrace, RaftCounters
 
 BugReporter = Callable[[str, Exception], None]
@@ -41,6 +42,7 @@ class Reporter:
         self._clock_ns = clock_ns
         self._report_bug = report_bug
         self._counters = RaftCounters()
+        self._stalls = StallDetector(peers)
         self._traces = {SYSTEM_REGION: MessageTrace(self._clock_us)}
 
     def on_stopped(self, region: int) -> None:
@@ -48,7 +50,11 @@ class Reporter:
 
     def counters(self, delay_monitor: DelayMonitor, tick_ms: int) -> CounterList:
         try:
-            return (*self._counters.counters(), *delay_monitor.counters(tick_ms))
+            return (
+                *self._counters.counters(),
+                *delay_monitor.counters(tick_ms),
+                *self._stalls.counters(),
+            )
         except Exception as error:  # noqa: BLE001
             self._contain(error)
             return ()
@@ -80,9 +86,10 @@ class Reporter:
         self.is_watched = bool(watched)
         return watched
 
-    def after_ticks(self) -> None:
-        """Note which members have changed or fallen silent."""
+    def after_ticks(self, now_ms: int) -> None:
+        """Note how far the leaders' logs reach, and which members have changed or fallen silent."""
         try:
+            self._stalls.on_time(now_ms)
             for region, trace in self._traces.items():
                 peer = self._peers[region]
                 trace.members.on_tick(peer.raft, peer.member_tracker.silent_ticks)

@@ -346,7 +346,7 @@ class Store:
     def _after_ticks(self) -> None:
         self._delay_monitor.on_pause(self._turn_ticks - 1 - self._sleep_ticks)
         self._turn_ticks = 0
-        self.reporter.after_ticks()
+        self.reporter.after_ticks(self._ticks * self._tick_ms)
         for region, peer in self._active.items():
             if peer.would_campaign:
                 self._elections_due.add(region)

@@ -8,13 +8,14 @@ import pytest
 from kvorum.messages.client import RaftView, RaftViewRequest
 from kvorum.messages.local import Committed, LogStatus, LogStatusRequest, LogWritten, Propose
 from kvorum.messages.peer import SYSTEM_REGION, InstallSnapshot, Membership
+from kvorum.raftstore.stalls import StallDetector
 from kvorum.raftstore.trace import MemberTimes, MessageTrace, RaftCounters
 from kvorum.sim.wiring import empty_log, start_store
 
 SERVERS = 1, 2
 METHODS = [
     pytest.param(owner, name, id=f"{owner.__name__}.{name}")
-    for owner in (RaftCounters, MessageTrace, MemberTimes)
+    for owner in (RaftCounters, MessageTrace, MemberTimes, StallDetector)
     for name, _ in inspect.getmembers(owner, inspect.isfunction)
     if not name.startswith("_")
 ]
