@@ -16,6 +16,14 @@ groups:
           summary: "Cluster {{ $labels.job }} has no leader and cannot accept writes."
           action: "Run `kvorum status`, and start the nodes that are down."
 
+      - alert: KvorumWritesStalled
+        expr: kvorum_raft_stalled_regions > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes in {{ $labels.job }} are stalled: the leader {{ $labels.instance }} cannot commit them."
+          action: "Run `kvorum status`. Check the nodes' disks, and the MTU of the network path between the nodes. If only this leader's host is affected, stop this node."
+
       - alert: KvorumLeaderUnreachable
         expr: kvorum_leader_reachable == 0
         for: 3m
@@ -128,6 +136,14 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $value }} entries behind."
           action: "Check whether it is down, or has a slow disk or network."
+
+      - alert: KvorumVoterLate
+        expr: max by (job, node) (kvorum_raft_late_regions) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.job }} keeps lacking writes that are over 10 s old."
+          action: "Start it if it is down. Otherwise check its log, its disk, and the bandwidth and the MTU of its network path. Do not stop another node."
 
       - alert: KvorumInternalErrors
         # Not increase(), which would miss an error from before the first scrape.

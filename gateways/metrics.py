@@ -150,6 +150,17 @@ GAUGES = (
         "node",
     ),
     Definition(
+        "kvorum_raft_stalled_regions",
+        "Regions led by this node, including the system region, whose writes are stalled.",
+        "stalled_regions",
+    ),
+    Definition(
+        "kvorum_raft_late_regions",
+        "Regions led by this node in which a voter is late, by node ID. Absent if there are none.",
+        "late_regions_*",
+        "node",
+    ),
+    Definition(
         "kvorum_fatal_domains",
         "Zones and hosts whose loss would make keys unavailable. Reported by the leader only.",
         "fatal_domains",

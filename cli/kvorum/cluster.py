@@ -62,7 +62,9 @@ def down(selector: Selector) -> None:
     examples=["kvorum status", "kvorum status --watch", "kvorum status --json | jq .leader"],
     exit_codes={
         ExitCode.OK: "The cluster has a leader.",
-        ExitCode.FAILED: "The cluster or a region has no leader, or an import is unfinished.",
+        ExitCode.FAILED: (
+            "The cluster or a region has no leader, writes are stalled, or an import is unfinished."
+        ),
     },
 )
 @click.option("-w", "--watch", is_flag=True, help="Refresh until Ctrl-C.")
@@ -94,7 +96,7 @@ def status(
         is_local = all(is_loopback(node.address.host) for node in view.nodes)
         advice = "start them with `kvorum up`" if is_local else "start them, or check the firewall"
         raise OperationError(f"no node responded at {endpoints}: {advice}")
-    if not view.leader or view.closed_by or regions.leaderless:
+    if not view.leader or view.closed_by or regions.leaderless or view.stalled_leaders:
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 

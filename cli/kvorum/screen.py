@@ -336,6 +336,10 @@ def _problem_fields(view: ClusterStatus) -> dict[str, object]:
         fields["unreachable_leader"] = view.unreachable_leader.name
     if pairs := view.disconnected_voters:
         fields["disconnected_voters"] = pairs
+    if leaders := view.stalled_leaders:
+        fields["stalled_leaders"] = [node.name for node in leaders]
+    if voters := view.late_voters:
+        fields["late_voters"] = [node.name for node in voters]
     if alarms := view.latest_health.alarms:
         fields["alarms"] = list(alarms)
     if view.closed_by:

@@ -19,14 +19,18 @@ from ...platforms.clocks import monotonic
 from ..target import TIMEOUT_S, parse_endpoints
 from .problems import (
     DISK_EXHAUSTED,
+    DISK_FULL,
     DISK_HUNG,
     INTERNAL_ERRORS,
     SUPERSEDED,
     Problem,
     alarm_problem,
+    blocking_disks_problem,
     closed_problem,
     disconnected_voters_problem,
+    late_voters_problem,
     node_problems,
+    stall_problem,
     unreachable_leader_problem,
 )
 from .status import Leadership, draining_nodes, is_from, leadership
@@ -108,6 +112,11 @@ class NodeStatus:
         if self.has_internal_error and INTERNAL_ERRORS not in problems:
             problems.append(INTERNAL_ERRORS)
         return problems
+
+    @property
+    def has_failing_disk(self) -> bool:
+        """Whether its disk is hung or full."""
+        return not {DISK_HUNG, DISK_FULL, DISK_EXHAUSTED}.isdisjoint(self.problems)
 
 
 class ClusterStatus(NamedTuple):
@@ -242,10 +251,46 @@ class ClusterStatus(NamedTuple):
 
     @property
     def problems(self) -> list[Problem]:
-        """The problems that belong to no single node: a restore, alarms and broken links."""
+        """The problems that belong to no single node, such as alarms, stalls and broken links."""
         closed = closed_problem(self.closed_by)
         alarms = map(alarm_problem, self.latest_health.alarms)
-        return list(filter(None, [closed, *alarms, self.peer_problem]))
+        replication = self._stall_problem(), self.peer_problem, self.late_problem
+        return list(filter(None, [closed, *alarms, *replication]))
+
+    @property
+    def stalled_leaders(self) -> list[NodeStatus]:
+        """The nodes that lead a region, or the system region, whose writes are stalled."""
+        return [node for node in self.members if self.health(node.id).replication.stalled_regions]
+
+    @property
+    def late_voters(self) -> list[NodeStatus]:
+        """The running voters that a leader reports as late, unless their disk explains that."""
+        late = {voter for node in self.members for voter in self.health(node.id).replication.late}
+        candidates = (node for node in self.members if node.id in late)
+        return [node for node in candidates if node.is_up and not node.has_failing_disk]
+
+    @property
+    def late_problem(self) -> Problem | None:
+        """The warning about `late_voters`, if there are any."""
+        names = [node.name for node in self.late_voters]
+        return late_voters_problem(names) if names else None
+
+    def _stall_problem(self) -> Problem | None:
+        """Describe the stalls, and blame the disks if they explain every one of them."""
+        leaders = self.stalled_leaders
+        if not leaders:
+            return None
+        if unexplained := [node.name for node in leaders if not self._blocking_disks(node)]:
+            return stall_problem(unexplained, has_regions=self.has_regions)
+        names = {name for node in leaders for name in self._blocking_disks(node)}
+        return blocking_disks_problem(", ".join(sorted(names)))
+
+    def _blocking_disks(self, leader: NodeStatus) -> list[str]:
+        """Return the running voters that a stalled leader waits for, if all have a failing disk."""
+        awaited = self.health(leader.id).replication.stalled_by
+        running = [node for node in self.members if node.id in awaited and node.is_up]
+        is_explained = all(node.has_failing_disk for node in running)
+        return [node.name for node in running] if is_explained else []
 
     @property
     def disconnected_voters(self) -> list[tuple[str, str]]:

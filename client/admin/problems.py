@@ -13,7 +13,7 @@ from ...host.markers.failed_entry import FailedEntry
 from ...messages import remedies
 from ...messages.client import Status
 from ...messages.gateway_health import EXPIRY_WARNING_S, GatewayState
-from ...messages.health import GatewayReport, NodeHealth
+from ...messages.health import STALL_S, GatewayReport, NodeHealth
 from ...messages.meta import ClosedBy
 
 
@@ -25,7 +25,7 @@ class Problem(NamedTuple):
     fix: str
     readiness_check: str | None  # if it fails /readyz, its name in /readyz?exclude=NAME
     is_warning: bool = False  # nothing has failed yet
-    refuses_writes: bool = False  # the whole cluster refuses ordinary writes
+    refuses_writes: bool = False  # ordinary writes fail, at least in one region
 
 
 DISK_READINESS = "disk"
@@ -199,6 +199,53 @@ def disconnected_voters_problem(pairs: str) -> Problem:
         fix=(
             "Open the peer ports between them, in both directions. Until then, do not stop"
             " another node, because the rest may be unable to elect a leader."
+        ),
+        readiness_check=None,
+        is_warning=True,
+    )
+
+
+def stall_problem(leaders: list[str], *, has_regions: bool) -> Problem:
+    """Describe leaders that cannot commit their entries, although no other check says why."""
+    names = ", ".join(leaders)
+    leader = "one of these leaders" if leaders[1:] else names
+    where = f"in at least one region led by {names}" if has_regions else f"at the leader, {names}"
+    return Problem(
+        check="writes",
+        detail=f"writes are stalled {where}: an entry has not been committed for {STALL_S} s",
+        fix=(
+            f"Check the nodes' disks, and the MTU of the network path between {names} and the other"
+            f" nodes. If only the host of {leader} is affected, stop that node, so that the others"
+            " elect another leader."
+        ),
+        readiness_check=None,
+        refuses_writes=True,
+    )
+
+
+def blocking_disks_problem(names: str) -> Problem:
+    """Describe a stall that the hung or full disks of some voters explain."""
+    return Problem(
+        check="writes",
+        detail=f"writes are blocked, because a quorum needs a hung or full disk on {names}",
+        fix="Check those disks, and make space on those that are full. Do not stop another node.",
+        readiness_check=None,
+        refuses_writes=True,
+    )
+
+
+def late_voters_problem(voters: list[str]) -> Problem:
+    """Describe running voters that lack entries which the others have long committed."""
+    names = ", ".join(voters)
+    subject = f"the voters {names} are late: they lack"
+    if len(voters) == 1:
+        subject = f"the voter {names} is late: it lacks"
+    return Problem(
+        check="replication",
+        detail=f"{subject} writes that are over {STALL_S} s old",
+        fix=(
+            "Do not stop another node meanwhile. If a late node does not catch up, check its log,"
+            " its disk, and the bandwidth and the MTU of its network path."
         ),
         readiness_check=None,
         is_warning=True,

@@ -57,7 +57,7 @@ def survival(view: ClusterStatus) -> Survival | None:
         summary += f": {' and '.join(groups)} would have no quorum"
         return Survival(survives=False, summary=summary, fatal=fatal)
 
-    if problem := view.peer_problem:
+    if problem := view.peer_problem or view.late_problem:
         return _unknown(problem.detail)
     if view.has_regions and (exhausted := down & view.exhausted):  # the leader still counts them
         return _unknown(f"the replicas on {node_names(view, exhausted)} are out of disk space")
@@ -107,6 +107,8 @@ def _why_unknown(view: ClusterStatus) -> str:
         return "a member's address is unknown"
     if len(view.voters - down_members(view)) < view.quorum:
         return f"too few voters {'can store writes' if view.exhausted else 'respond'}"
+    if view.stalled_leaders:
+        return "it cannot commit writes"
     return ""
 
 

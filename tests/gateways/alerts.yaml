@@ -205,3 +205,28 @@ tests:
       - expr: ALERTS
         eval_time: 12m
         exp_samples: []
+
+  - interval: 15s
+    input_series:
+      # Writes stall for two minutes, and in another cluster for a single scrape.
+      - {series: 'kvorum_raft_stalled_regions{job="stalled", instance="a"}', values: 0x3 1x8 0x60}
+      - {series: 'kvorum_raft_stalled_regions{job="brief", instance="a"}', values: 0x3 1 0x68}
+      # A voter stays late in the regions of two leaders. Another one catches up in five minutes.
+      - {series: 'kvorum_raft_late_regions{job="late", instance="a", node="3"}', values: 1x72}
+      - {series: 'kvorum_raft_late_regions{job="late", instance="b", node="3"}', values: 2x72}
+      - {series: 'kvorum_raft_late_regions{job="restarted", instance="a", node="3"}', values: 1x20 stale}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 75s
+        exp_samples: []
+      - expr: count by (alertname, job, instance, severity) (ALERTS{alertstate="firing"})
+        eval_time: 90s
+        exp_samples:
+          - {labels: '{alertname="KvorumWritesStalled", job="stalled", instance="a", severity="critical"}', value: 1}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname, job, node, severity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="KvorumVoterLate", job="late", node="3", severity="warning"}', value: 1}

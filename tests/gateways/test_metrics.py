@@ -49,6 +49,7 @@ def exported(tmp_path):
     counts |= dict(measure(tmp_path, 1_766_000_000)) | {"behind_2": 7, "repairs": 0}
     counts["disk_hung"] = 0
     counts |= {"leader_reachable": 1, "peer_silence_s_2": 40}
+    counts |= {"stalled_regions": 0, "late_regions_2": 1}
     counts |= dict(DiskReadMeter().counters())
     counts["etcd_gateway_outages"] = 0
     counts |= dict(GatewayHealth(GatewayState.SERVING, certificate_expiry_s=1).counters())

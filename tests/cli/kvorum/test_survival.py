@@ -161,3 +161,78 @@ def test_regions_are_not_promised_to_survive_beside_an_exhausted_disk():
     view = with_counters(cluster("pqrst", counters=SPREAD), node5={"disk_exhausted": 1})
     fields = json.loads(json.dumps(status_object(view, RegionMap(view))))["survival"]
     assert fields["message"].endswith("the replicas on node5 are out of disk space")
+
+
+STALLED = {"stalled_regions": 1, "stalled_by_2": 1, "stalled_by_3": 1}
+HUNG = {"disk_hung": 1}
+
+
+def report_on(view, capsys):
+    """Return the text and the JSON of `status`, and the findings of `doctor` about replication."""
+    console().print(overview(view))
+    text = " ".join(capsys.readouterr().out.split())
+    checks = diagnose(Survey([], status=view), 60)
+    results = [(each.check, each.result) for each in checks]
+    relevant = [each for each in results if each[0] in {"writes", "replication"}]
+    return text, status_object(view, RegionMap(view)), relevant
+
+
+@pytest.mark.parametrize(
+    "view",
+    [
+        pytest.param(with_counters(cluster("pqr"), node1=STALLED), id="no known cause"),
+        pytest.param(with_counters(cluster("pqr"), node1=STALLED, node2=HUNG), id="one hung disk"),
+        pytest.param(
+            with_counters(cluster("pqrs", learners=[4]), node1=STALLED, node4=HUNG),
+            id="an unrelated hung disk",
+        ),
+        pytest.param(
+            with_counters(cluster("pqr", down=[2, 3]), node1=STALLED), id="only the leader answers"
+        ),
+    ],
+)
+def test_a_stall_is_reported_with_its_leader(view, capsys):
+    text, fields, results = report_on(view, capsys)
+
+    assert "writes are stalled" in text and "MTU" in text
+    assert "If only the host of node1 is affected, stop that node" in text
+    assert fields["stalled_leaders"] == ["node1"] and fields["survival"]["survives"] is None
+    assert results == [("writes", "failed")]
+
+
+def test_the_stall_of_a_sharded_region_withdraws_the_promise(capsys):
+    stalled = {"stalled_regions": 1, "stalled_by_1": 1, "stalled_by_3": 1}
+    view = with_counters(cluster("pqrst", counters=SPREAD), node2=stalled)
+    text, fields, _ = report_on(view, capsys)
+    assert "host of node2" in text and fields["survival"]["survives"] is None
+
+
+@pytest.mark.parametrize("down", [[], [3]])
+@pytest.mark.parametrize("disk", [HUNG, {"disk_exhausted": 1}, {"disk_full": 1}])
+def test_a_stall_that_disks_explain_gets_only_their_advice(disk, down, capsys):
+    view = with_counters(cluster("pqr", down=down), node1=STALLED, node2=disk, node3=disk)
+
+    text, fields, results = report_on(view, capsys)
+
+    assert "hung or full disk on node2" in text
+    assert "MTU" not in text and "stop that node" not in text
+    assert fields["stalled_leaders"] == ["node1"] and results == [("writes", "failed")]
+
+
+def test_a_late_voter_withdraws_the_promise(capsys):
+    view = with_counters(cluster("pqr"), node1={"stalled_regions": 0, "late_regions_3": 1})
+
+    text, fields, results = report_on(view, capsys)
+
+    assert "node3 is late" in text and "Do not stop another node" in text
+    assert fields["late_voters"] == ["node3"] and fields["survival"]["survives"] is None
+    assert "stalled_leaders" not in fields and results == [("replication", "warning")]
+
+
+@pytest.mark.parametrize(
+    ("down", "disk"), [([3], {}), ([], HUNG), ([], {"disk_exhausted": 1}), ([], {"disk_full": 1})]
+)
+def test_a_voter_with_a_known_problem_is_not_also_called_late(down, disk, capsys):
+    view = with_counters(cluster("pqr", down=down), node1={"late_regions_3": 1}, node3=disk)
+    text, fields, results = report_on(view, capsys)
+    assert "late" not in text and "late_voters" not in fields and not results

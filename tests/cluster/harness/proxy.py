@@ -33,6 +33,7 @@ class Fault:
 
     state: str = "up"  # or "lossy" (drop all), "stalled" (hold all), "down" (refuse connections)
     drop: float = 0.0  # probability of dropping a message
+    bytes_max: int = 0  # larger messages are dropped; 0 means no limit
     duplicate: float = 0.0  # probability of sending it twice
     delay_s_min: float = 0.0
     delay_s_max: float = 0.0
@@ -159,6 +160,8 @@ class Direction:
         """Apply the fault to a message. Order is preserved unless the message is reordered."""
         roll = self._random.random
         if fault.drop and roll() < fault.drop:
+            return
+        if fault.bytes_max and len(message) > fault.bytes_max:
             return
         for _ in range(2 if fault.duplicate and roll() < fault.duplicate else 1):
             delay_s = self._random.uniform(fault.delay_s_min, fault.delay_s_max)

@@ -134,6 +134,26 @@ test("a leader that does not respond from here is not called missing", () => {
   );
 });
 
+test("stalled writes are an outage, in which nothing is available or tolerated", () => {
+  const problems = [
+    { check: "writes", detail: "writes are stalled", fix: "Check the MTU.", refuses_writes: true },
+  ];
+  const nodes = [leader("node1"), node("node2"), node("node3"), node("node4"), node("node5")];
+  nodes[4].state = "killed";
+  const { sign, headline, rest, warning } = summary({ ...frame(0, ...nodes), problems }, 0);
+  assert.deepEqual(
+    [sign, headline, rest, warning],
+    ["down", "Writes are stalled. node5 is down.", "", ""],
+  );
+});
+
+test("with a late voter, the page does not say how many failures it tolerates", () => {
+  const problems = [{ check: "replication", detail: "a voter is late", fix: "Wait." }];
+  const nodes = [leader("node1"), node("node2"), node("node3")];
+  const { sign, headline, warning } = summary({ ...frame(0, ...nodes), problems }, 0);
+  assert.deepEqual([sign, headline, warning], ["degraded", "A voter is late.", ""]);
+});
+
 test("with disconnected voters, the page does not say how many failures it tolerates", () => {
   const problems = [{ check: "peer", detail: "two voters are cut", fix: "Open the ports." }];
   const nodes = [leader("node1"), node("node2"), node("node3")];

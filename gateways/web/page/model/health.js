@@ -16,6 +16,9 @@ const STATE_LABELS = {
 
 const WRITES_REJECTED = "Reads are available; writes are rejected.";
 
+/** With a problem from these checks, the number of voters does not show what they tolerate. */
+const UNCERTAIN_CHECKS = ["peer", "writes", "replication"];
+
 const ADVICE = {
   noQuorum: "Start the nodes that are down, and check the network. See `kvorum status`.",
   diskFull: "Delete other files, enlarge the disk, or delete keys.",
@@ -40,10 +43,10 @@ function withProblems(replicas, problems) {
   const headlines = problems.map(({ detail }) => `${detail[0].toUpperCase()}${detail.slice(1)}.`);
   if (replicas.sign !== "healthy") headlines.push(replicas.headline);
   const headline = headlines.join(" ");
-  if (replicas.sign === "down") return { ...replicas, headline };
+  const isUncertain = problems.some(({ check }) => UNCERTAIN_CHECKS.includes(check));
+  const warning = isUncertain ? "" : replicas.warning;
+  if (replicas.sign === "down") return { ...replicas, headline, warning };
   const advice = problems.map(({ fix }) => fix).join(" ");
-  // With a broken link between voters, their number does not show how many failures they tolerate.
-  const warning = problems.some(({ check }) => check === "peer") ? "" : replicas.warning;
   return problems.some((problem) => problem.refuses_writes)
     ? { ...replicas, sign: "down", headline, rest: "", warning, advice }
     : { ...replicas, sign: "degraded", headline, warning, advice };
