@@ -15,8 +15,6 @@ jobs:
     permissions:
       contents: read
     uses: ./.github/workflows/check.yml
-    with:
-      skip-other-platforms: true # they are not supported, so they must not block a release
 
   upgrade:
     runs-on: ubuntu-24.04

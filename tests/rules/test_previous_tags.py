@@ -83,3 +83,16 @@ def test_nothing_is_published_unless_the_upgrade_has_passed():
         return "upgrade" in needs or any(map(waits_for_upgrade, needs))
 
     assert {name for name in jobs if not waits_for_upgrade(name)} == {"test", "upgrade", "build"}
+
+
+def test_no_job_before_a_publishing_job_is_skipped_on_a_tag():
+    """GitHub would skip the publishing job too, and the run would still be green."""
+    jobs = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"]
+    needed = [jobs[name] for job in jobs.values() for name in job.get("needs", [])]
+    workflows = [ROOT / job["uses"] for job in needed if "uses" in job]
+    called = [
+        job for path in workflows for job in yaml.safe_load(path.read_text())["jobs"].values()
+    ]
+
+    assert called
+    assert {job.get("if") for job in needed + called} <= {None, "github.event_name == 'push'"}
