@@ -7,7 +7,7 @@ from typing import Any
 
 from ...kv.clerk import op
 from ...kv.clerk.addresses import Origin
-from ...kv.clerk.admin import UNREACHABLE_S, NodeRequest
+from ...kv.clerk.admin import UNREACHABLE_S, LoginBuilder, NodeRequest
 from ...kv.clerk.op.values import Duration
 from ...messages import client as wire
 from ...messages.client import ClientRequest, ListedMember, Status
@@ -103,8 +103,8 @@ def read_clients(
         LookupError: No node with this name or ID responded.
     """
     endpoint = yield from _resolve(node, timeout)
-    yield from _log_in(endpoint, timeout)
-    clients: wire.ClientList = yield from ask(endpoint, wire.ClientsRequest, timeout)
+    login = yield from _login_builder(timeout)
+    clients: wire.ClientList = yield from ask(endpoint, wire.ClientsRequest, timeout, login)
     return clients
 
 
@@ -116,12 +116,8 @@ def read_workloads(
     Raises:
         PermissionDenied: The client is not an administrator.
     """
-    if login := (yield from _login_builder(timeout)):
-        endpoints = _answers((yield from ask_all(endpoints, login, timeout)))
-    return _answers((yield from ask_all(endpoints, wire.WorkloadRequest, timeout)))
-
-
-def _answers(results: dict[str, Any]) -> dict[str, Any]:
+    login = yield from _login_builder(timeout)
+    results = yield from ask_all(endpoints, wire.WorkloadRequest, timeout, login)
     for result in results.values():
         if isinstance(result, PermissionDenied | WrongVersion):
             raise result
@@ -133,19 +129,16 @@ def defragment(endpoint: str, *, timeout: Duration) -> ClientProcedure[str]:
 
     `timeout` applies to reaching the node, and not to the copy.
     """
-    yield from _log_in(endpoint, timeout)
+    login = yield from _login_builder(timeout)
+    if login:  # on its own first, so that an unreachable node fails within `timeout`
+        yield from ask(endpoint, login, timeout)
     response: wire.DefragmentResponse = yield from ask(
-        endpoint, wire.DefragmentRequest, DEFRAGMENT_TIMEOUT_S
+        endpoint, wire.DefragmentRequest, DEFRAGMENT_TIMEOUT_S, login
     )
     return response.error
 
 
-def _log_in(endpoint: str, timeout: Duration) -> ClientProcedure[None]:
-    if login := (yield from _login_builder(timeout)):
-        yield from ask(endpoint, login, timeout)
-
-
-def _login_builder(timeout: Duration | None) -> ClientProcedure[Callable[[int], wire.Login] | None]:
+def _login_builder(timeout: Duration | None) -> ClientProcedure[LoginBuilder | None]:
     """Return the function that builds this client's `Login`, or None if it needs none."""
     transport = yield from current_transport()
     credentials = transport.target.credentials
@@ -231,15 +224,21 @@ def node_id(node: Node) -> ClientProcedure[int]:
 
 
 def ask(
-    node: Node, build: Callable[[int], ClientRequest], timeout: Duration | None
+    node: Node,
+    build: Callable[[int], ClientRequest],
+    timeout: Duration | None,
+    login: LoginBuilder | None = None,
 ) -> ClientProcedure[Any]:
     """Send a request to one node, and return its response."""
     endpoint = yield from _resolve(node, timeout)
-    return (yield from call(NodeRequest[Any](endpoint, build, timeout)))
+    return (yield from call(NodeRequest[Any](endpoint, build, timeout, login=login)))
 
 
 def ask_all(
-    endpoints: Iterable[str], build: Callable[[int], ClientRequest], timeout: Duration | None
+    endpoints: Iterable[str],
+    build: Callable[[int], ClientRequest],
+    timeout: Duration | None,
+    login: LoginBuilder | None = None,
 ) -> ClientProcedure[dict[str, Any]]:
     """Send a request to several nodes at once. Return each one's response or error, by endpoint.
 
@@ -251,7 +250,9 @@ def ask_all(
         transport = yield from current_transport()
         timeout = min(transport.timeout, TIMEOUT_S)
         connect_s = UNREACHABLE_S
-    requests = {each: NodeRequest[Any](each, build, timeout, connect_s) for each in endpoints}
+    requests = {
+        each: NodeRequest[Any](each, build, timeout, connect_s, login) for each in endpoints
+    }
     results = yield from call_all(list(requests.values()))
     return dict(zip(requests, results, strict=True))
 

@@ -13,7 +13,8 @@ Confirmation
     A learned loopback address may lead to another cluster, on the client's own machine. It is
     *unconfirmed* until its Welcome shows the lineage that a given endpoint has last shown. Until
     then it gets nothing but a Hello, and its messages are ignored. This rule is off if a given
-    loopback endpoint has the port of an advertised address, because the cluster is then local.
+    loopback endpoint has the port of an advertised address, because the cluster is then local. The
+    address of a removed member counts too.
 """
 
 from collections.abc import Iterable
@@ -64,11 +65,13 @@ class Origin(NamedTuple):
         given: The endpoints that the user gave.
         members: The latest member list, if any.
         lineage: The lineage that a given endpoint has last shown, if any.
+        ports: The client ports in all member lists so far, including those of removed members.
     """
 
     given: tuple[str, ...]
     members: tuple[ListedMember, ...] = ()
     lineage: int | None = None
+    ports: frozenset[str] = frozenset()
 
 
 @dataclass(slots=True)
@@ -225,11 +228,11 @@ class AddressBook:
         self._update_unconfirmed()
 
     def _on_members(self, members: tuple[ListedMember, ...]) -> None:
-        self.origin = self.origin._replace(members=members or self.origin.members)
+        ports = self.origin.ports | {_port(member.client) for member in members if member.client}
+        self.origin = self.origin._replace(members=members or self.origin.members, ports=ports)
         current = [member for member in members if member.client and member.kind != "removed"]
         self._node_by_address |= {member.client: member.node for member in current}
-        if not self._learned.issuperset(self._node_by_address):
-            self._learn(self._node_by_address)
+        self._learn(self._node_by_address)
 
     def _may_be_advertised(self, endpoint: str) -> bool:
         if endpoint in self._given:
@@ -276,7 +279,8 @@ class AddressBook:
         its given endpoints has survived.
         """
         given_ports = {_port(each) for each in self._given if _is_loopback_endpoint(each)}
-        return not given_ports.isdisjoint(map(_port, self._learned))
+        advertised_ports = self.origin.ports.union(map(_port, self._learned))
+        return not given_ports.isdisjoint(advertised_ports)
 
     def _hold(self, address: str, message: ClientRequest, now: float) -> list[Outgoing]:
         """Keep a message for later, and return the Hello that starts a confirmation, if any."""

@@ -5,13 +5,25 @@ They are not redirected to the leader, and they are idempotent, so they are rese
 A request for an advertised address may go to a given endpoint instead (addresses.py). That may be a
 load balancer, and ZeroMQ may have reconnected unseen to another node. A Hello therefore precedes
 such a request, and the answer is discarded unless the Welcome shows the right node.
+
+A login holds only for its connection. A request that needs one therefore carries it, and each
+attempt sends both to the same endpoint.
 """
 
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar, cast
 
-from ...messages.client import VERSION, ClientReply, ClientRequest, ErrorResponse, Hello, Welcome
+from ...messages.client import (
+    VERSION,
+    ClientReply,
+    ClientRequest,
+    ErrorResponse,
+    Hello,
+    Login,
+    LoginResponse,
+    Welcome,
+)
 from ...messages.errors import ErrorCode
 from .addresses import AddressBook, Outgoing
 from .op.values import Duration
@@ -28,6 +40,9 @@ UNREACHABLE_S = 1.0
 CHECK_S = 0.1
 """How often the transport checks its connections while a request is pending."""
 
+LoginBuilder = Callable[[int], Login]
+"""Builds a client's Login, given the request ID."""
+
 
 class NodeRequest(NamedTuple, Generic[T]):
     """A request that only the node at `endpoint` can answer, such as a status request."""
@@ -36,6 +51,7 @@ class NodeRequest(NamedTuple, Generic[T]):
     build: Callable[[int], ClientRequest]  # takes the request ID
     timeout: Duration | None = None
     connect_s: float = NEVER  # after this long, it fails as soon as the node is unreachable
+    login: LoginBuilder | None = None  # if the login is refused, the request fails with that error
 
     def returns(self, response: ClientReply, _revision: int = 0) -> T:
         return cast("T", response)
@@ -46,6 +62,7 @@ class _Call:
     token: Token
     endpoint: str
     message: ClientRequest
+    login: Login | None
     deadline: float
     connect_s: float
     first_sent_at: float = NEVER
@@ -66,8 +83,9 @@ class NodeCalls:
     def submit(self, token: Token, request: NodeRequest[T], deadline: float) -> None:
         self._request_id += 1
         message = request.build(self._request_id)
+        login = request.login(self._request_id) if request.login else None
         self.pending[self._request_id] = _Call(
-            token, request.endpoint, message, deadline, request.connect_s
+            token, request.endpoint, message, login, deadline, request.connect_s
         )
 
     def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
@@ -87,9 +105,13 @@ class NodeCalls:
         call.first_sent_at = min(call.first_sent_at, now)
         endpoint = call.sent_to = self._addresses.translate(call.endpoint)
         call.needs_welcome = endpoint != call.endpoint
+        messages: list[Outgoing] = []
         if call.needs_welcome:
-            return [(endpoint, Hello(request_id, VERSION)), (endpoint, call.message)]
-        return [(endpoint, call.message)]
+            messages.append((endpoint, Hello(request_id, VERSION)))
+        if call.login:
+            messages.append((endpoint, call.login))
+        messages.append((endpoint, call.message))
+        return messages
 
     def due(self, now: float) -> float:
         calls = self.pending.values()
@@ -110,13 +132,21 @@ class NodeCalls:
             call.needs_welcome = False
             return []
         if isinstance(reply, Welcome) or call.needs_welcome:
-            call.sent_to = ""
-            call.send_at = now + RETRY_S
+            self.discard_reply(endpoint, request_id, now)
+            return []
+        if isinstance(reply, LoginResponse) and call.login:
             return []
         del self.pending[request_id]
         if isinstance(reply, ErrorResponse):
             return [(call.token, rejected(reply.code, 0))]
         return [(call.token, Ok(reply, 0))]
+
+    def discard_reply(self, endpoint: str, request_id: int, now: float) -> None:
+        """Send a request again, because its answer may have come from the wrong node."""
+        call = self.pending.get(request_id)
+        if call is not None and endpoint == call.sent_to:
+            call.sent_to = ""
+            call.send_at = now + RETRY_S
 
     def on_unreachable(self, endpoint: str, now: float) -> None:
         for call in self.pending.values():

@@ -587,13 +587,14 @@ class ClerkCore:
 
         Believe nothing from an address that may lead to another cluster.
         """
+        request_id = getattr(reply, "request_id", getattr(reply, "number", 0))
         if not self.addresses.admits(endpoint, reply):
+            self._node_calls.discard_reply(endpoint, request_id, self._now)
             return True
         if type(reply) is Welcome and self.lineage.on_welcome(endpoint, reply):
             for key, session in self._sessions.items():
                 if key != _SYSTEM:  # its ID may now be that of another region
                     session.forget_revision()
-        request_id = getattr(reply, "request_id", getattr(reply, "number", 0))
         if endpoint not in self.lineage.outdated or request_id >> ID_BITS == NODE_CALLS_RANGE:
             return False
         if type(reply) is Welcome:

@@ -1,6 +1,7 @@
 """Which endpoint a client uses for a node, if the advertised addresses do not lead there."""
 
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 
 import pytest
@@ -24,6 +25,8 @@ from kvorum.messages.client import (
     ErrorResponse,
     Hello,
     ListedMember,
+    Login,
+    LoginResponse,
     MemberList,
     MembersRequest,
     ReadRequest,
@@ -37,6 +40,7 @@ LOOPBACK = ("127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103")
 PUBLISHED = ("127.0.0.1:17101", "127.0.0.1:17102", "127.0.0.1:17103")
 BALANCER = "balancer:7101"
 REGION = 7
+SECRET = "5ec2e7"
 TIMEOUT_S, TURN_S = 5.0, 0.01
 UNAVAILABLE = Failed(ErrorCode.UNAVAILABLE)
 
@@ -63,6 +67,10 @@ class FakeCluster:
         identity = f"{self.name} {node}"
         if isinstance(request, MembersRequest):
             return MemberList(request.request_id, self.members)
+        if isinstance(request, Login) and request.secret == SECRET:
+            return LoginResponse(request.request_id, request.user, "")
+        if isinstance(request, Login):
+            return ErrorResponse(0, request.request_id, ErrorCode.INVALID_CREDENTIALS, "")
         if isinstance(request, CountersRequest):
             return Counters(request.request_id, ((identity, 1),))
         assert isinstance(request, (Hello, ReadRequest))
@@ -94,9 +102,11 @@ class Client:
         outcome = self._finish()
         return outcome.value.decode() if isinstance(outcome, Ok) else outcome
 
-    def ask(self, address: str) -> str | Outcome:
+    def ask(self, address: str, secret: str = "") -> str | Outcome:
         """Return who has answered a request for one node, or its failure."""
-        self.core.request("call", NodeRequest(address, CountersRequest), self.now + TIMEOUT_S)
+        login = partial(Login, user="root", secret=secret) if secret else None
+        request = NodeRequest[Counters](address, CountersRequest, login=login)
+        self.core.request("call", request, self.now + TIMEOUT_S)
         outcome = self._finish()
         return outcome.value.counters[0][0] if isinstance(outcome, Ok) else outcome
 
@@ -251,6 +261,21 @@ def test_a_redirect_to_the_sender_itself_ends_a_translation(hidden):
     assert client.get(region=REGION) == "remote 3"
 
 
+def test_each_attempt_of_a_request_logs_in_at_its_own_endpoint(hidden):
+    client = Client([BALANCER], {BALANCER: (hidden, 1)})
+
+    assert client.ask(NAMES[0], SECRET) == "remote 1"
+
+    attempts = [each for each in client.sent if each[1] in (Login, CountersRequest)]
+    assert attempts[:2] == [(NAMES[0], Login), (NAMES[0], CountersRequest)]
+    assert attempts[-2:] == [(BALANCER, Login), (BALANCER, CountersRequest)]
+
+
+def test_a_request_fails_with_the_error_of_its_login(hidden):
+    client = Client(NAMES, hidden.at(NAMES))
+    assert client.ask(NAMES[0], "bad") == Failed(ErrorCode.INVALID_CREDENTIALS)
+
+
 # Confirmation
 
 
@@ -322,3 +347,37 @@ def test_an_address_that_the_application_names_may_be_another_clusters(hidden, l
     client = Client(PUBLISHED, hidden.at(PUBLISHED) | local.at(LOOPBACK))
     client.get()
     assert client.ask(LOOPBACK[0]) == "local 1"
+
+
+@pytest.mark.parametrize("is_same_cluster", [True, False])
+def test_a_request_is_repeated_if_its_address_becomes_unconfirmed_before_the_answer(
+    remote, local, is_same_cluster
+):
+    answering = remote if is_same_cluster else local
+    client = Client(PUBLISHED, remote.at(PUBLISHED) | answering.at(LOOPBACK))
+    client.core.request("call", NodeRequest(LOOPBACK[0], CountersRequest), TIMEOUT_S)
+    ((_, request),), _ = client.core.turn(client.now)
+
+    client.core.on_reply(PUBLISHED[1], remote.answer(2, Hello(1, VERSION)), client.now)
+    assert LOOPBACK[0] in client.core.addresses.unconfirmed
+    client.core.on_reply(LOOPBACK[0], answering.answer(1, request), client.now)
+
+    outcome = client._finish()
+    assert isinstance(outcome, Ok)
+    assert outcome.value.counters == (("remote 1", 1),)
+
+
+@pytest.mark.parametrize("source", ["listed", "remembered"])
+def test_the_port_of_a_removed_member_shows_that_the_cluster_is_local(local, source):
+    """A monitor sends no Hello, so its derived clients have no lineage to compare with."""
+    given = LOOPBACK[:1]
+    first, *others = local.members
+    if source == "listed":
+        origin = Origin(given, (first._replace(kind="removed"), *others))
+    else:  # a node that has joined later may not know the removed member's address
+        parent = Client(given, {}, Origin(given, local.members))
+        origin = parent.core.addresses.origin._replace(members=tuple(others))
+
+    client = Client(LOOPBACK[1:2], {LOOPBACK[1]: (local, 2)}, origin)
+
+    assert client.get(STALE) == "local 2"
