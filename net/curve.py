@@ -226,8 +226,11 @@ class ConnectionProbe:
         self._endpoint = endpoints[self._attempts % len(endpoints)]
         self._attempts += 1
         self._deadline = now + ATTEMPT_S
-        for server_key in self._encryption.server_keys(self._endpoint):
-            self._pending.append(ConnectionAttempt(self._context, self._endpoint, server_key))
+        try:
+            for server_key in self._encryption.server_keys(self._endpoint):
+                self._pending.append(ConnectionAttempt(self._context, self._endpoint, server_key))
+        except zmq.ZMQError:  # out of descriptors, or an invalid address; a later call tries again
+            self.close()
 
     def close(self) -> None:
         while self._pending:

@@ -23,7 +23,11 @@ class Dialer:
     def __init__(self, connect: Callable[[bytes], Socket], server_keys: Sequence[bytes]) -> None:
         self._connect = connect
         self._sockets: dict[bytes, Socket] = {}
-        self.redial(server_keys)
+        try:
+            self.redial(server_keys)
+        except zmq.ZMQError:  # no descriptor is free, perhaps only for the second key
+            self.close()
+            raise
 
     def redial(self, server_keys: Sequence[bytes]) -> bool:
         """Return whether `socket` is connected with one of these keys. If not, try all of them."""

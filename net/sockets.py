@@ -201,7 +201,12 @@ def tcp_dealer(
     _set(socket, _TCP_OPTIONS | {zmq.MAXMSGSIZE: message_bytes_max, zmq.SNDHWM: frames_max})
     if monitored:
         socket.setsockopt(zmq.RECONNECT_IVL, 2**30)  # with -1, a bad address would emit no event
-        socket.get_monitor_socket(monitored)  # before connecting, or events could be missed
+        try:
+            socket.get_monitor_socket(monitored)  # before connecting, or events could be missed
+        except zmq.ZMQError:  # the monitor needs two more descriptors
+            socket.disable_monitor()
+            socket.close()
+            raise
     if keys:
         socket.setsockopt(zmq.CURVE_SERVERKEY, keys.server)
         socket.setsockopt(zmq.CURVE_PUBLICKEY, keys.public)

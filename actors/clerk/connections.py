@@ -497,8 +497,7 @@ class Connections:
                 self._replace_if_stuck(connection, now)
         remote = [endpoint for endpoint, each in self._by_endpoint.items() if not each.local]
         if self._probe and remote:
-            with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
-                self._probe.poll(remote, now)
+            self._probe.poll(remote, now)
 
     def _replace_if_stuck(self, connection: Connection, now: float) -> None:
         """Open a second connection beside one that is stuck, and switch over once it is up.

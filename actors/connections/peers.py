@@ -8,8 +8,11 @@ Connections are one-way: a response is sent on the responder's own outgoing sock
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
+from errno import EMFILE, ENFILE
 from functools import partial
 from threading import Event
+
+import zmq
 
 from ...messages.client import CounterList
 from ...messages.codec import MEMBERS_MAX, CodecError
@@ -182,10 +185,10 @@ class PeerTransport:
         for peer, address in self._addresses.items():
             if now - self._traffic[peer].pinged_at < STUCK_S:
                 self._close_replacements(peer)
-            elif peer not in self._replacements:
-                self._replacements[peer] = self._dial(address), self._dial(address)
-            else:
+            elif peer in self._replacements:
                 self._use_replacements_if_up(peer)
+            elif replacements := self._try_to_dial(address):
+                self._replacements[peer] = replacements
 
     def _use_replacements_if_up(self, peer: int) -> None:
         connection, bulk_connection = self._replacements[peer]
@@ -211,8 +214,24 @@ class PeerTransport:
             connection.redial(keys)
         return {peer for peer, each in self._connections.items() if not each.redial(keys)}
 
-    def _dial(self, address: str) -> Dialer:
-        return Dialer(partial(self._connect, address), self._server_keys)
+    def _dial(self, address: str) -> tuple[Dialer, Dialer]:
+        """Open both connections to a node, or neither."""
+        connect = partial(self._connect, address)
+        connection = Dialer(connect, self._server_keys)
+        try:
+            return connection, Dialer(connect, self._server_keys)
+        except zmq.ZMQError:
+            connection.close()
+            raise
+
+    def _try_to_dial(self, address: str) -> tuple[Dialer, Dialer] | None:
+        """Return None if no descriptor is free. The caller keeps its connections, and retries."""
+        try:
+            return self._dial(address)
+        except zmq.ZMQError as error:
+            if error.errno not in (EMFILE, ENFILE):
+                raise
+            return None
 
     def _connect(self, address: str, server_key: bytes) -> Socket:
         keys = self._own_keys._replace(server=server_key)
@@ -241,7 +260,8 @@ class PeerTransport:
         for peer, endpoint in self._endpoints.items():
             current = self._addresses.get(peer)
             if current is None:
-                self._open(peer, resolve(endpoint), now)
+                address = resolve(endpoint)
+                self._adopt(peer, address, self._dial(address), now)
                 continue
             if peer in down:
                 has_failed = now - self._connected_at[peer] >= CONNECT_S
@@ -250,13 +270,14 @@ class PeerTransport:
                 self._connected_at[peer] = now
                 silence = now - max(self._opened_at[peer], self._traffic[peer].answered_at)
                 address = resolve(endpoint, current, is_answering=silence < ANSWER_S)
-            if address != current:
+            if address != current and (connections := self._try_to_dial(address)):
                 self._close(peer)
-                self._open(peer, address, now)
+                self._adopt(peer, address, connections, now)
 
-    def _open(self, peer: int, address: str, now: float) -> None:
-        for connections in (self._connections, self._bulk_connections):
-            connections[peer] = self._dial(address)
+    def _adopt(
+        self, peer: int, address: str, connections: tuple[Dialer, Dialer], now: float
+    ) -> None:
+        self._connections[peer], self._bulk_connections[peer] = connections
         self._addresses[peer] = address
         self._opened_at[peer] = self._connected_at[peer] = now
 

@@ -1,5 +1,7 @@
 """Which connection a node uses for which messages, and whose messages it accepts."""
 
+import errno
+import math
 import socket
 import time
 from contextlib import closing
@@ -199,3 +201,50 @@ def test_connections_are_replaced_only_while_pings_go_unanswered(tmp_path, monke
             transport.send([ping])
             until(lambda: connections_used() == 4)
             stays(lambda: connections_used() == 4, 0.3)
+
+
+class ScarceContext(zmq.Context[zmq.Socket[bytes]]):
+    """A context that can create only `free` more sockets, as if descriptors had run out."""
+
+    free = math.inf
+    created: tuple[zmq.Socket[bytes], ...] = ()
+
+    def socket(self, socket_type, socket_class=None, **options: object):
+        if self.free < 1:
+            raise zmq.ZMQError(errno.EMFILE)
+        self.free -= 1
+        self.created += (super().socket(socket_type, socket_class, **options),)
+        return self.created[-1]
+
+    def open_sockets(self) -> set[int]:
+        return {id(each) for each in self.created if not each.closed}
+
+
+@pytest.mark.parametrize("free", [0, 1])
+@pytest.mark.parametrize("reason", ["stuck", "moved", "down"])
+def test_a_dial_is_repeated_later_if_it_lacks_a_descriptor(tmp_path, monkeypatch, reason, free):
+    """Each dial needs two sockets: the two connections, or a probe and its monitor."""
+    key = make_key(tmp_path)
+    member_state = MemberState(11, MemberStage.INITIAL, ((1, 11), (2, 22)))
+    bootstrap = Bootstrap(1, {2}, 0, member_state, Random(1))
+    keys, bind, endpoints = peer_port_keys(key), ("127.0.0.1", 0), {2: "127.0.0.1:1"}
+    with (
+        ScarceContext() as context,
+        closing(PeerTransport(context, key, keys, 1, bind, endpoints, bootstrap, Event())) as node,
+    ):
+        monkeypatch.setattr(peers, "STUCK_S", -math.inf)
+        monkeypatch.setattr(peers, "resolve", lambda *_, **__: "127.0.0.1:2")
+        dial = {
+            "stuck": node.replace_stuck_connections,
+            "moved": node.follow_addresses,
+            "down": node.check_connections,
+        }[reason]
+        before = context.open_sockets()
+
+        context.free = free
+        dial()
+        assert context.open_sockets() == before
+
+        context.free = 2
+        dial()
+        assert len(context.open_sockets() - before) == 2
