@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from ...client.functions import check_not_generator
 from ...kv.clerk.op import Duration, Item
 from ...kv.clerk.op.values import to_seconds
-from .schedules import CLOCK_ERROR_MS, Schedule, to_datetime
+from .schedules import CLOCK_ERROR_MS, NEVER_MS, Schedule, to_datetime
 
 Outcome = Literal["running", "succeeded", "failed", "lost"]
 
@@ -177,6 +177,8 @@ class JobState(Struct):
         after_ms = max(self.fired_ms, since_ms)
         if after_ms < self.planned_ms:
             self.next_ms = min(self.next_ms, schedule.after(after_ms))
+        if self.next_ms == NEVER_MS:
+            return since_ms
         just_before_ms = self.next_ms - 1
         # `adopt` may have kept an overdue firing of another schedule.
         is_own_firing = schedule.after(just_before_ms) == self.next_ms

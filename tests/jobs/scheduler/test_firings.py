@@ -223,3 +223,11 @@ def test_cron_follows_the_clock_through_unusual_changes(zone, day):
 
 def test_cron_whose_times_are_always_skipped_never_fires():
     assert Cron("*/30 2 * 3 0L", "Europe/Berlin").after(1_800_000_000_000) == NEVER_MS
+
+
+def test_a_job_that_never_fires_can_be_triggered():
+    now_ms = at("2027-01-01T00:00")
+    process = Process(JobState(), Cron("*/30 2 * 3 0L", "Europe/Berlin"), now_ms)
+    process.state.triggered_ms = now_ms
+
+    assert [run.is_manual for run in process.run(now_ms)] == [True]
