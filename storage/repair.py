@@ -24,7 +24,10 @@ from .state_writer import READER_IDLE_S_MAX, Stager
 NEW_STATE, DAMAGED_STATE = f"{STATE}.new", f"{STATE}.damaged"
 
 RETRY_S = 0.3
-"""How long to wait for a snapshot chunk before asking again, or asking the next peer."""
+"""The shortest wait for a snapshot chunk before asking again, or asking the next peer."""
+
+RETRY_S_MAX = 8.0
+"""The longest such wait. It is below `READER_IDLE_S_MAX`, so the source keeps its snapshot open."""
 
 
 @contextmanager
@@ -60,6 +63,10 @@ class StateDownload:
     The replicas are tried in turn until one has a recent enough snapshot. The sender verifies its
     data as it sends it, so corrupt data is never installed.
 
+    Each repeated request is answered with another copy of the chunk, which could clog a slow link.
+    The download therefore waits twice as long as the last chunk took, and doubles that wait with
+    each repeat.
+
     Args:
         server: This node's server ID.
         peers: The server IDs of the other replicas.
@@ -94,22 +101,27 @@ class StateDownload:
         self._log_event = log_event
         self._stager: Stager | None = None
         self._request = StateRequest(SYSTEM_REGION, server, NOBODY, index_min, 0)  # the latest one
-        self._retry_at = self._give_up_at = 0.0
+        self._wait_s = 0.0  # for the answer to the latest request
+        self._retry_at = 0.0
+        self._progress_at = clock()  # when the last new chunk arrived
+        self._give_up_at = 0.0
 
     def tick(self, send: Callable[[StateRequest], object]) -> None:
         """Resend an unanswered snapshot request. If the peer is unresponsive, try another."""
         now = self._clock()
-        if self.is_done or now < self._retry_at:
+        if self.is_done:
             return
         if self.source and now >= self._give_up_at:
             self._abandon("the other node stopped responding")
+        elif now < self._retry_at:
+            return
         if not self.source:
             peers, last = sorted(self.peers), self._request.target
             target = next((peer for peer in peers if peer > last), peers[0])
             self._request = self._request._replace(
                 target=target, log_index=self._index_min, offset=0
             )
-        self._retry_at = now + RETRY_S
+        self._retry_after(2 * self._wait_s)
         send(self._request)
 
     def on_chunk(self, chunk: StateChunk, send: Callable[[StateRequest], object]) -> None:
@@ -123,7 +135,12 @@ class StateDownload:
         stager, request = self._stager, self._request
         expected = stager and (self.source, stager.snapshot, request.offset)
         if stager is None or (source, snapshot, offset) != expected:
+            if source == self.source:  # a duplicate, behind which the expected chunk may be queued
+                self._on_source_alive()
             return
+        now = self._clock()
+        took_s = now - self._progress_at
+        self._progress_at = now
         self._request = request._replace(offset=offset + len(data))
         if not done:
             send(self._request)  # the peer reads the next chunk while this one is written
@@ -136,9 +153,16 @@ class StateDownload:
             self._abandon(error)
             self._retry_at = self._clock() + (READER_IDLE_S_MAX if self.is_disk_full else RETRY_S)
             return
-        now = self._clock()
         self.is_disk_full, self.is_done = False, done
-        self._retry_at, self._give_up_at = now + RETRY_S, now + READER_IDLE_S_MAX
+        self._retry_after(2 * took_s)
+        self._on_source_alive()
+
+    def _retry_after(self, wait_s: float) -> None:
+        self._wait_s = min(max(wait_s, RETRY_S), RETRY_S_MAX)
+        self._retry_at = self._clock() + self._wait_s
+
+    def _on_source_alive(self) -> None:
+        self._give_up_at = self._clock() + READER_IDLE_S_MAX + self._wait_s
 
     def _abandon(self, reason: object) -> None:
         self._log_event("snapshot_refused", "warning", peer=node_of(self.source), reason=reason)

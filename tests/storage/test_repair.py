@@ -1,12 +1,14 @@
 """A damaged node downloads a complete, recent snapshot from whichever peer can provide one."""
 
 from functools import partial
+from itertools import pairwise
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
 from kvorum.messages.history import CorruptRecord
-from kvorum.messages.peer import StateChunk, StateRequest
+from kvorum.messages.peer import Membership, StateChunk, StateRequest
 from kvorum.storage.repair import RETRY_S, StateDownload
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state_writer import READER_IDLE_S_MAX
@@ -116,3 +118,69 @@ def test_a_download_starts_again_once_the_disk_has_space(network, state, monkeyp
 
     assert network.run()
     assert_installed(state, 9)
+
+
+class Timeline:
+    """A download for which the test sends the chunks, each of one byte, and sets the time."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.requests: list[tuple[float, StateRequest]] = []
+        self.download = StateDownload(
+            1, (2, 3), 9, lambda snapshot: Mock(snapshot=snapshot), lambda: self.now, Mock()
+        )
+        self.download.tick(self._send)
+
+    def wait(self, seconds: float) -> None:
+        for _ in range(round(seconds * 100)):
+            self.now += 0.01
+            self.download.tick(self._send)
+
+    def receive(self, offset: int, source: int = 2) -> None:
+        chunk = StateChunk(0, source, 1, 9, 1, Membership((1, 2, 3)), offset, b"x", done=False)
+        self.download.on_chunk(chunk, self._send)
+
+    def waits(self, offset: int) -> list[float]:
+        """Return the intervals between the requests for a chunk."""
+        times = [at for at, request in self.requests if request.offset == offset]
+        return [round(later - earlier, 1) for earlier, later in pairwise(times)]
+
+    def _send(self, request: StateRequest) -> None:
+        self.requests.append((self.now, request))
+
+
+def test_the_wait_doubles_while_the_peers_are_tried_in_turn():
+    timeline = Timeline()
+
+    timeline.wait(26)
+
+    assert timeline.waits(offset=0) == [0.3, 0.6, 1.2, 2.4, 4.8, 8, 8]
+    assert [request.target for _, request in timeline.requests] == 4 * [2, 3]
+
+
+@pytest.mark.parametrize(("took_s", "waits"), [(0.01, [0.3, 0.6]), (1, [2, 4]), (7, [8, 8])])
+def test_the_first_wait_is_twice_as_long_as_the_last_chunk_took(took_s, waits):
+    timeline = Timeline()
+    timeline.wait(5)
+    timeline.receive(offset=0)
+    timeline.wait(took_s)
+
+    timeline.receive(offset=1)
+    timeline.wait(17)
+
+    assert timeline.waits(offset=2)[:2] == waits
+
+
+def test_a_source_is_kept_for_as_long_as_it_sends_duplicates():
+    timeline = Timeline()
+    timeline.wait(7)
+    for _ in range(10):
+        timeline.receive(offset=0)
+        timeline.wait(17)
+        assert timeline.download.source == 2
+
+    timeline.receive(offset=0, source=3)
+    timeline.wait(1.1)  # 10 s and the wait of 8 s have now passed
+
+    assert not timeline.download.source
+    assert timeline.requests[-1][1].target == 3
