@@ -17,7 +17,11 @@ FULL_DISK_INTERVAL_S = 1.0
 """The time between flushes on a full disk. Deletions free space only once they are flushed."""
 
 RESERVE_SHARE = 32
-"""A full region flushes once its unflushed changes reach this fraction of the disk's reserve."""
+"""Bounds a region's unflushed changes by this fraction of the disk's reserve, in two ways.
+
+A region looks at the free space whenever its memtables have grown by that much, because a burst
+could use up the reserve between two ticks. A full region flushes once it has that much to flush.
+"""
 
 UNFLUSHED_BYTES_MAX = 134_217_728
 """The limit for a node's memtables, unless twice `FlushLimits.bytes_max` is more.
@@ -83,6 +87,7 @@ class FlushPolicy:
         self._limits = limits
         self._started_s = now_s
         self._flushed_at_s: dict[int, float] = {}
+        self._checked_bytes: dict[int, int] = {}  # each region's memtables at its last space check
         self._unflushed: dict[int, Region] = {}  # the regions that may have changes to flush
         self._failed: set[int] = set()  # the regions whose last flush found the disk full
         self._postponed: dict[int, FlushReason] = {}  # until the end of the region's current entry
@@ -99,7 +104,8 @@ class FlushPolicy:
         region = self._regions[region_id]
         if region.applier.is_mid_entry:
             self._postponed[region_id] = reason
-        else:
+        elif not region.flushes.is_running:
+            self._checked_bytes.pop(region_id, None)  # the flush starts new memtables
             region.flushes.start(reason)
 
     def tick(self, now_s: float, *, is_cold: bool) -> None:
@@ -120,6 +126,7 @@ class FlushPolicy:
     def on_applied(self, region_id: int) -> None:
         """Start a flush if one is due after the entry that a region has just applied."""
         region = self._regions[region_id]
+        self._check_space_if_grown(region)
         if region.storage.has_quota:
             has_alarm = region.machine.catalog.is_out_of_space
             if self._had_alarm and not has_alarm:
@@ -129,6 +136,17 @@ class FlushPolicy:
             self.request(region_id, self._postponed.pop(region_id))
         elif region.storage.is_reclaiming and self._strains_reserve(region):
             self.request(region_id, FlushReason.FULL)
+
+    def _check_space_if_grown(self, region: Region) -> None:
+        """Notice that a burst has filled the disk. Only `tick` notices that it has space again."""
+        size = region.state.memtable_bytes
+        growth = size - self._checked_bytes.get(region.id, 0)
+        if growth < self._node_limits.reserve_bytes // RESERVE_SHARE:
+            return
+        self._checked_bytes[region.id] = size
+        if not region.state.has_space():
+            self._disk.on_state_status({*self._disk.full_states, region.id})
+            region.storage.update()
 
     def _largest_if_over_limits(self) -> dict[int, FlushReason]:
         """Return the region to flush, if any, because all of them together have too much."""
@@ -233,6 +251,7 @@ class FlushPolicy:
         """Stop flushing a region that has been removed from the node."""
         self._failed.discard(region)
         self._flushed_at_s.pop(region, None)
+        self._checked_bytes.pop(region, None)
         self._unflushed.pop(region, None)
         self._postponed.pop(region, None)
 

@@ -1,5 +1,7 @@
 """When regions are flushed, and the order in which Raft learns of flushes and snapshots."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from kvorum.kv.server import flush
@@ -33,6 +35,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.sim.nodes.store import Durable, SimulatedStore, StateDisk
 from tests.kv.conftest import LEADER, fill, make_server, open_session, values_of
+from tests.kv.conftest import LIMITS as NODE_LIMITS
 
 MEMBERS = Membership((1, 2, 3))
 LIMITS = FlushLimits(bytes_max=1_000, keys_max=3, age_s_max=5.0)
@@ -187,6 +190,28 @@ def test_a_flush_starts_early_while_the_disk_has_room_for_only_a_few(harness, mo
     harness.server.tick(0.0)
 
     assert harness.turn()[1] == [FlushState(SYSTEM_REGION, FlushReason.TIGHT_DISK)]
+
+
+def test_a_burst_looks_at_the_free_space_without_waiting_for_a_tick(harness, monkeypatch):
+    has_space = Mock(return_value=True)
+    monkeypatch.setattr(harness.store, "has_space", has_space)
+    value = bytes(NODE_LIMITS.reserve_bytes // 32 // 4)
+
+    def count_looks(writes: int) -> int:
+        has_space.reset_mock()
+        for _ in range(writes):
+            index = harness.server.system.machine.applied_index + 1
+            harness.store.keyspaces[0].put(index + 1, b"%d" % index, value)
+            harness.commit(through=index)
+        return has_space.call_count
+
+    assert [count_looks(3), count_looks(1), count_looks(3), count_looks(1)] == [0, 1, 0, 1]
+    assert not harness.server.system.storage.is_disk_full
+
+    harness.reach_flush_age()
+    has_space.return_value = False
+    assert [count_looks(3), count_looks(1)] == [0, 1], "the count restarts with a flush"
+    assert harness.server.system.storage.is_disk_full
 
 
 def test_a_flush_needs_new_entries_and_no_flush_in_progress(harness):
