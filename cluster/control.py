@@ -1,6 +1,7 @@
 """The supervisor's control protocol: JSON requests over a Unix socket in the data directory."""
 
 import json
+import os
 import secrets
 import time
 from collections.abc import Callable
@@ -11,8 +12,9 @@ import msgspec
 import zmq
 
 from ..actors.loop import send
+from ..config import ConfigError
 from ..messages.supervisor import SupervisorResponse
-from ..net.local import SocketFile
+from ..net.local import SocketFile, describe_listen_failure
 from ..net.sockets import Context, local_dealer, local_router
 from ..platforms.sockets import short_path
 from .files.data_directory import SOCKET, has_supervisor
@@ -36,6 +38,9 @@ class ControlSocket:
     """The Unix socket on which the supervisor receives commands from the CLI.
 
     Access is controlled by the permissions of the socket's directory.
+
+    Raises:
+        ConfigError: The socket cannot be created in the data directory.
     """
 
     def __init__(self, data: Path) -> None:
@@ -44,7 +49,12 @@ class ControlSocket:
         path = self._resources.enter_context(short_path(data)) / SOCKET
         self._resources.callback(path.unlink, missing_ok=True)
         self._endpoint = f"ipc://{path}"
-        self._socket = local_router(self._context, self._endpoint)
+        try:
+            self._socket = local_router(self._context, self._endpoint)
+        except zmq.ZMQError as error:
+            self.close()
+            cause = OSError(error.errno, os.strerror(error.errno or 0))
+            raise ConfigError(describe_listen_failure(data / SOCKET, cause)) from error
         self._file = SocketFile(path, data)
 
     def serve(self, timeout_s: float, handle: Callable[[str, str], SupervisorResponse]) -> None:

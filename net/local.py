@@ -1,5 +1,6 @@
 """The Unix socket on which a node serves its owner's processes, unencrypted (decision 0078)."""
 
+import errno
 import os
 import socket
 import time
@@ -84,7 +85,7 @@ def listen_locally(path: Path) -> Iterator[socket.socket]:
             listener.listen(BACKLOG)
             created = path.stat()
         except OSError as error:
-            raise PortUnavailable(f"cannot listen at {path}: {error}") from error
+            raise PortUnavailable(describe_listen_failure(path, error)) from error
         listener.settimeout(0)
         try:
             yield listener
@@ -92,6 +93,14 @@ def listen_locally(path: Path) -> Iterator[socket.socket]:
             with suppress(OSError):
                 if os.path.samestat(path.stat(), created):  # the directory may have been replaced
                     path.unlink()
+
+
+def describe_listen_failure(path: Path, error: OSError) -> str:
+    """Say why a Unix socket cannot be created in the data directory."""
+    problem = f"cannot listen at {path}: {error}"
+    if error.errno == errno.EOPNOTSUPP:
+        return f"{problem}; use a data directory on a file system that supports Unix sockets"
+    return problem
 
 
 def make_private_directory(path: Path) -> None:

@@ -71,6 +71,28 @@ def test_a_limit_on_threads_is_named(monkeypatch):
         check_threads(nodes=3)
 
 
+WITHOUT_UNIX_SOCKETS = """
+import errno, sys, zmq
+from kvorum.cli.kvorum.main import main
+def bind(socket, endpoint):
+    raise zmq.ZMQError(errno.EOPNOTSUPP)
+zmq.Socket.bind = bind
+sys.exit(main(sys.argv[1:]))
+"""
+
+
+def test_a_file_system_without_unix_sockets_is_refused_in_one_line(tmp_path):
+    """The failure is imitated, because mounting such a file system needs root."""
+    options = [f"--data={tmp_path}", f"--base-port={reserve_base_port()}"]
+    command = [sys.executable, "-c", WITHOUT_UNIX_SOCKETS, "up", *options]
+
+    result = subprocess.run(command, capture_output=True, text=True, timeout=50, check=False)
+
+    (line,) = result.stderr.splitlines()
+    assert result.returncode == 2
+    assert str(tmp_path) in line and "supports Unix sockets" in line
+
+
 @pytest.fixture
 def up(tmp_path, capsys):
     """A function that occupies ports at these offsets from the base port, and starts two nodes."""
