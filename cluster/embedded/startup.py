@@ -157,8 +157,10 @@ def _check_can_start(cluster: ClusterHandle) -> None:
         raise ForeignDirectory(describe_outdated(data / name))
     if not cluster.local_nodes:
         raise OpenError(
-            f"{name} was removed from its cluster, or its address is not this host's: check"
-            f" `address`, or move {data} away to join as a new member"
+            f"{name}'s address is not this host's, or {name} was removed from its cluster. If a"
+            " network interface, such as a VPN's, is not up yet, try again once the address exists."
+            f" Otherwise check `address`. Only if {name} was removed, move {data} away to join as"
+            " a new member"
         )
     if not wait_until(lambda: not has_running_node(data, name), RELEASE_S):
         raise DirectoryLocked(f"{data / name} is locked by a process without a supervisor: stop it")
