@@ -128,6 +128,15 @@ def test_the_dashboards_top_row_shows_only_the_present():
     assert {target.get("instant") for target in targets} == {True}
 
 
+def test_the_dashboards_top_row_sets_its_own_colours():
+    """By default, Grafana shows a value in green below 80, and otherwise in red."""
+    panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]
+    stats = {each["title"]: each["fieldConfig"] for each in panels if each["type"] == "stat"}
+    steps = {title: each["defaults"]["thresholds"]["steps"] for title, each in stats.items()}
+    assert steps["Ready nodes"][0] == {"color": "red", "value": None}
+    assert steps["Writes per second"] == [{"color": "text", "value": None}]
+
+
 @pytest.mark.slow
 @needs_promtool
 def test_alerts_fire_for_degraded_and_down_clusters_only():
