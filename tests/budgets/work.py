@@ -23,7 +23,7 @@ from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.outcomes import NEVER, Completion, Ok
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.clerk.watch import WatchLoop
-from kvorum.kv.commands import encode
+from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.scan_pace import GIVE_WAY_MS
 from kvorum.kv.region.shared import SLICE_STEPS, Limits
 from kvorum.messages import client_codec, envelope
@@ -72,6 +72,9 @@ class LockstepCluster:
             )
             for node in NODES
         }
+        for node in self.nodes.values():
+            # Otherwise a workload would pay for the entry that raises the level.
+            node.server.system.machine.feature_level = FEATURE_LEVEL
         self.clients = [ClerkCore(NODES.values(), Random(each), 0) for each in range(clients)]
         self._now_ms = 0
         self._log_bytes = 0

@@ -18,7 +18,7 @@ from kvorum.kv.placement.peers import StoreSetup
 from kvorum.kv.region.disk_queue import IN_FLIGHT_MAX, RETRY_MS, WAIT_MS_MAX, DiskQueue
 from kvorum.kv.region.scheduler import PAUSED_PER_CLIENT_MAX
 from kvorum.kv.timers import Timers
-from kvorum.messages.client import STALE, ReadRequest
+from kvorum.messages.client import STALE, Busy, ReadRequest
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.history import CorruptRecord
@@ -76,12 +76,15 @@ class ColdNode(StorageNode):
         request = ReadRequest(1, STALE, tuple(map(encode_operation, commands)))
         assert self.server.on_frame(client, encode(request))
 
-    def turn(self):
-        self.now_ms += 1
+    def turn(self, elapsed_ms=1):
+        self.now_ms += elapsed_ms
         return unwrapped(self.server.turn(self.now_ms).replies)
 
-    def values(self):
-        ((_, reply),) = until(self.turn)
+    def values(self, turn_ms=1):
+        def responses():
+            return [reply for _, reply in self.turn(turn_ms) if not isinstance(reply, Busy)]
+
+        (reply,) = until(responses)
         return reply.values
 
 
@@ -158,7 +161,8 @@ def test_the_file_can_be_replaced_while_a_read_waits(node, name):
 
     node.state.switch_to_copy()
 
-    assert node.values() == expected
+    # If the new file is mapped elsewhere, the old pages never arrive, and each wait has to expire.
+    assert node.values(turn_ms=WAIT_MS_MAX) == expected
 
 
 def test_a_stopped_region_redirects_the_reads_that_wait(node):
