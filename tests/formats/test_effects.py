@@ -23,8 +23,8 @@ OTHER_LAYOUT = TINY_LAYOUT._replace(segment=LAYOUT.segment, batch=50)
 
 ADVICE = (
     "Nodes of two versions apply the same log during a rolling upgrade, and would now diverge."
-    " Do not regenerate the sample. Restore the old effect, and add a new opcode with a higher"
-    ' feature level for the new one; see "Changing a format" in CONTRIBUTING.md.'
+    " Do not regenerate the sample. Restore the old effect, and introduce the new one at a higher"
+    ' feature level; see "Changing a format" in CONTRIBUTING.md.'
 )
 WITHOUT_COMMANDS = {
     START: "the state with which the region starts",
