@@ -249,7 +249,7 @@ class Region:
             machine.sessions.clock_ms, machine.revision, cost.history_bytes, cost.stored_bytes
         )
         self.flushes.on_applied(len(entry.payload))
-        self._flush_policy.on_applied(self.id)
+        self._flush_policy.on_applied(self.id, cost.stored_bytes)
 
     def _on_read_index(self, message: ReadIndexResponse) -> None:
         if (index := message.read_index) is not None:

@@ -219,8 +219,8 @@ class FlushDecisions(Protocol):
     def request(self, region: int, reason: FlushReason, /) -> None:
         """Flush a region as soon as it is between two log entries."""
 
-    def on_applied(self, region: int, /) -> None:
-        """Start a flush if one is due after the entry that a region has just applied."""
+    def on_applied(self, region: int, stored_bytes: int, /) -> None:
+        """Check the space or start a flush, if due after an entry that stored `stored_bytes`."""
 
     def blocks_writes(self, region: int, /) -> bool:
         """Return whether a region's writes have to wait for a flush."""

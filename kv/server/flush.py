@@ -4,6 +4,7 @@ The KVServer only freezes a memtable, which is instant. The StateWriter then wri
 thread, while new changes go into a fresh memtable.
 """
 
+from collections import defaultdict
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -17,9 +18,9 @@ FULL_DISK_INTERVAL_S = 1.0
 """The time between flushes on a full disk. Deletions free space only once they are flushed."""
 
 RESERVE_SHARE = 32
-"""Bounds a region's unflushed changes by this fraction of the disk's reserve, in two ways.
+"""The step of two rules, as a fraction of the disk's reserve.
 
-A region looks at the free space whenever its memtables have grown by that much, because a burst
+A region checks the free space whenever it has added that much to its memtables, because a burst
 could use up the reserve between two ticks. A full region flushes once it has that much to flush.
 """
 
@@ -87,7 +88,7 @@ class FlushPolicy:
         self._limits = limits
         self._started_s = now_s
         self._flushed_at_s: dict[int, float] = {}
-        self._checked_bytes: dict[int, int] = {}  # each region's memtables at its last space check
+        self._unchecked_bytes = defaultdict[int, int](int)  # by region, since `_check_space`
         self._unflushed: dict[int, Region] = {}  # the regions that may have changes to flush
         self._failed: set[int] = set()  # the regions whose last flush found the disk full
         self._postponed: dict[int, FlushReason] = {}  # until the end of the region's current entry
@@ -104,8 +105,7 @@ class FlushPolicy:
         region = self._regions[region_id]
         if region.applier.is_mid_entry:
             self._postponed[region_id] = reason
-        elif not region.flushes.is_running:
-            self._checked_bytes.pop(region_id, None)  # the flush starts new memtables
+        else:
             region.flushes.start(reason)
 
     def tick(self, now_s: float, *, is_cold: bool) -> None:
@@ -123,10 +123,12 @@ class FlushPolicy:
                 self._flushed_at_s[region.id] = now_s
                 self.request(region.id, reason)
 
-    def on_applied(self, region_id: int) -> None:
-        """Start a flush if one is due after the entry that a region has just applied."""
+    def on_applied(self, region_id: int, stored_bytes: int) -> None:
+        """Check the space or start a flush, if due after an entry that stored `stored_bytes`."""
         region = self._regions[region_id]
-        self._check_space_if_grown(region)
+        self._unchecked_bytes[region_id] += stored_bytes
+        if self._unchecked_bytes[region_id] >= self._node_limits.reserve_bytes // RESERVE_SHARE:
+            self._check_space(region)
         if region.storage.has_quota:
             has_alarm = region.machine.catalog.is_out_of_space
             if self._had_alarm and not has_alarm:
@@ -137,13 +139,9 @@ class FlushPolicy:
         elif region.storage.is_reclaiming and self._strains_reserve(region):
             self.request(region_id, FlushReason.FULL)
 
-    def _check_space_if_grown(self, region: Region) -> None:
+    def _check_space(self, region: Region) -> None:
         """Notice that a burst has filled the disk. Only `tick` notices that it has space again."""
-        size = region.state.memtable_bytes
-        growth = size - self._checked_bytes.get(region.id, 0)
-        if growth < self._node_limits.reserve_bytes // RESERVE_SHARE:
-            return
-        self._checked_bytes[region.id] = size
+        self._unchecked_bytes[region.id] = 0
         if not region.state.has_space():
             self._disk.on_state_status({*self._disk.full_states, region.id})
             region.storage.update()
@@ -251,7 +249,7 @@ class FlushPolicy:
         """Stop flushing a region that has been removed from the node."""
         self._failed.discard(region)
         self._flushed_at_s.pop(region, None)
-        self._checked_bytes.pop(region, None)
+        self._unchecked_bytes.pop(region, None)
         self._unflushed.pop(region, None)
         self._postponed.pop(region, None)
 

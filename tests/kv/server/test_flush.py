@@ -1,12 +1,15 @@
 """When regions are flushed, and the order in which Raft learns of flushes and snapshots."""
 
+from itertools import count
 from unittest.mock import Mock
 
 import pytest
 
 from kvorum.kv.server import flush
 from kvorum.kv.server.flush import FULL_DISK_INTERVAL_S, FlushLimits
+from kvorum.messages.client import WriteResponse
 from kvorum.messages.client_codec import encode
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import (
     Applied,
     ChunkStaged,
@@ -34,7 +37,7 @@ from kvorum.messages.peer import (
     Snapshot,
 )
 from kvorum.sim.nodes.store import Durable, SimulatedStore, StateDisk
-from tests.kv.conftest import LEADER, fill, make_server, open_session, values_of
+from tests.kv.conftest import LEADER, Node, fill, make_server, open_session, put, values_of
 from tests.kv.conftest import LIMITS as NODE_LIMITS
 
 MEMBERS = Membership((1, 2, 3))
@@ -192,26 +195,29 @@ def test_a_flush_starts_early_while_the_disk_has_room_for_only_a_few(harness, mo
     assert harness.turn()[1] == [FlushState(SYSTEM_REGION, FlushReason.TIGHT_DISK)]
 
 
-def test_a_burst_looks_at_the_free_space_without_waiting_for_a_tick(harness, monkeypatch):
+def test_a_burst_checks_the_free_space_without_waiting_for_a_tick(monkeypatch):
+    value = bytes(500)
+    node = Node(limits=NODE_LIMITS._replace(reserve_bytes=32 * 4 * len(value)))
+    session = node.session()
     has_space = Mock(return_value=True)
-    monkeypatch.setattr(harness.store, "has_space", has_space)
-    value = bytes(NODE_LIMITS.reserve_bytes // 32 // 4)
+    monkeypatch.setattr(node.durable, "has_space", has_space)
+    numbers = count(1)
 
-    def count_looks(writes: int) -> int:
+    def write():
+        number = next(numbers)
+        return node.run(b"clerk", put(session, number, b"%d" % number, value, number))
+
+    def count_checks(writes: int) -> int:
         has_space.reset_mock()
         for _ in range(writes):
-            index = harness.server.system.machine.applied_index + 1
-            harness.store.keyspaces[0].put(index + 1, b"%d" % index, value)
-            harness.commit(through=index)
+            assert [type(reply) for _, reply in write()] == [WriteResponse]
         return has_space.call_count
 
-    assert [count_looks(3), count_looks(1), count_looks(3), count_looks(1)] == [0, 1, 0, 1]
-    assert not harness.server.system.storage.is_disk_full
-
-    harness.reach_flush_age()
+    assert [count_checks(3), count_checks(1)] == [0, 1]
     has_space.return_value = False
-    assert [count_looks(3), count_looks(1)] == [0, 1], "the count restarts with a flush"
-    assert harness.server.system.storage.is_disk_full
+    assert [count_checks(3), count_checks(1)] == [0, 1]
+
+    assert node.region.storage.code == ErrorCode.DISK_FULL
 
 
 def test_a_flush_needs_new_entries_and_no_flush_in_progress(harness):
