@@ -227,7 +227,7 @@ def blocking_disks_problem(names: str) -> Problem:
     """Describe a stall that the hung or full disks of some voters explain."""
     return Problem(
         check="writes",
-        detail=f"writes are blocked, because a quorum needs a hung or full disk on {names}",
+        detail=f"writes are stalled, because the disk is hung or full on {names}",
         fix="Check those disks, and make space on those that are full. Do not stop another node.",
         readiness_check=None,
         refuses_writes=True,

@@ -147,6 +147,19 @@ test("stalled writes are an outage, in which nothing is available or tolerated",
   );
 });
 
+test("hung disks that stall the writes remain the headline", () => {
+  const problems = [
+    { check: "writes", detail: "writes are stalled", fix: "Check them.", refuses_writes: true },
+  ];
+  const nodes = [leader("node1"), node("node2"), node("node3")];
+  nodes[1].disk_hung = nodes[2].disk_hung = true;
+  const { sign, headline, rest } = summary({ ...frame(0, ...nodes), problems }, 0);
+  assert.deepEqual(
+    [sign, headline, rest],
+    ["down", "Disk hung on node2 and node3.", "Writes are blocked."],
+  );
+});
+
 test("with a late voter, the page does not say how many failures it tolerates", () => {
   const problems = [{ check: "replication", detail: "a voter is late", fix: "Wait." }];
   const nodes = [leader("node1"), node("node2"), node("node3")];

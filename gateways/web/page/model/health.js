@@ -16,7 +16,7 @@ const STATE_LABELS = {
 
 const WRITES_REJECTED = "Reads are available; writes are rejected.";
 
-/** With a problem from these checks, the number of voters does not show what they tolerate. */
+/** While one of these checks has a problem, the page does not say what is tolerated. */
 const UNCERTAIN_CHECKS = ["peer", "writes", "replication"];
 
 const ADVICE = {
@@ -40,7 +40,9 @@ export function summary(frame, leaderlessMs, map = null) {
 
 /** Put the problems of the whole cluster, such as alarms, before those of its replicas. */
 function withProblems(replicas, problems) {
-  const headlines = problems.map(({ detail }) => `${detail[0].toUpperCase()}${detail.slice(1)}.`);
+  // If the replicas show an outage, such as hung disks, it says more than the resulting stall.
+  const named = problems.filter(({ check }) => check !== "writes" || replicas.sign !== "down");
+  const headlines = named.map(({ detail }) => `${detail[0].toUpperCase()}${detail.slice(1)}.`);
   if (replicas.sign !== "healthy") headlines.push(replicas.headline);
   const headline = headlines.join(" ");
   const isUncertain = problems.some(({ check }) => UNCERTAIN_CHECKS.includes(check));
