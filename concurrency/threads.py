@@ -121,8 +121,8 @@ def check_uwsgi_allows_threads() -> None:
     uWSGI forks without taking the GIL, so a worker hangs if another thread held it. To reload, the
     master closes all descriptors, which makes libzmq's threads abort it.
 
-    `start_thread` checks this. Call it before starting a thread in another way, or a process that
-    a thread would have to look after.
+    `start_thread` checks this. Call it before starting a thread without `start_thread`, and before
+    starting a child process that needs a thread to monitor it.
     """
     uwsgi: Any = sys.modules.get("uwsgi")
     if type(getattr(uwsgi, "masterpid", None)) is not BuiltinFunctionType:

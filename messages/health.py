@@ -85,12 +85,12 @@ class RegionsReport(NamedTuple):
 class ReplicationReport(NamedTuple):
     """What has become of the entries of `STALL_S` ago, in the regions that a node leads.
 
-    The system region counts as one of them. The mappings have a number of regions by node ID.
+    The system region counts as one of them. Each mapping counts regions, by a voter's node ID.
     """
 
     stalled_regions: int | None  # those that have not committed their entry
     stalled_by: Mapping[int, int]  # the voters that lack the entry of a stalled region
-    late: Mapping[int, int]  # the followers that vote, and lack the entry of any other region
+    late: Mapping[int, int]  # the voters that lack the entry of a region that is not stalled
 
 
 class NodeHealth(NamedTuple):

@@ -1,7 +1,7 @@
 """Notices writes that do not commit, and voters that do not receive them, whatever the cause.
 
 Each leader remembers its last index of ten seconds ago. Its group is *stalled* if that entry is not
-committed. Otherwise, a voter that lacks the entry is *late*. This is only reported.
+committed. Otherwise, a voter that lacks the entry is *late*. Neither affects Raft.
 """
 
 from collections import Counter, deque

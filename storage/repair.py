@@ -135,7 +135,7 @@ class StateDownload:
         stager, request = self._stager, self._request
         expected = stager and (self.source, stager.snapshot, request.offset)
         if stager is None or (source, snapshot, offset) != expected:
-            if source == self.source:  # a duplicate, behind which the expected chunk may be queued
+            if source == self.source:  # a duplicate; the expected chunk may be queued behind it
                 self._on_source_alive()
             return
         now = self._clock()

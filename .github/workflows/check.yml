@@ -4,7 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
-  workflow_call: # by release.yml, whose publishing jobs may be skipped if any job here is
+  workflow_call: # by release.yml; add no conditional job, because skipping it may skip publishing
 
 permissions:
   contents: read

@@ -259,7 +259,7 @@ class PeerTransport:
         now, down = time.monotonic(), self._redial()
         for peer, endpoint in self._endpoints.items():
             current = self._addresses.get(peer)
-            if current is None:
+            if current is None:  # with no connection to keep, a failure to dial stops the node
                 address = resolve(endpoint)
                 self._adopt(peer, address, self._dial(address), now)
                 continue

@@ -286,7 +286,7 @@ class ClusterStatus(NamedTuple):
         return blocking_disks_problem(", ".join(sorted(names)))
 
     def _blocking_disks(self, leader: NodeStatus) -> list[str]:
-        """Return the running voters that a stalled leader waits for, if all have a failing disk."""
+        """Return the running voters that a stalled leader awaits, or [] if any has a good disk."""
         awaited = self.health(leader.id).replication.stalled_by
         running = [node for node in self.members if node.id in awaited and node.is_up]
         is_explained = all(node.has_failing_disk for node in running)
@@ -701,9 +701,9 @@ def monitor_of(
 ) -> ClusterMonitor:
     """Return a monitor of the cluster that most of the nodes from `identify` belong to.
 
-    Unless every member has answered, an endpoint may be a load balancer, whose next connection
-    leads to another node. A node is then polled at its advertised address if the same process
-    answers there, and otherwise at the endpoint where it has answered.
+    If every member has answered, each node is polled at its given endpoint. Otherwise an endpoint
+    may be a load balancer, whose next connection leads to another node. A node is then polled at
+    its advertised address instead, provided that the same process answers there.
     """
     seen = [(node.report, node.address) for node in nodes if node.report]
     clusters = [(report.status.cluster, report.status.cluster_id) for report, _ in seen]
@@ -744,7 +744,8 @@ def _find_same_processes(
     """Return, by node ID, the endpoints at which the process with the expected status answers."""
 
     def process(status: Status) -> tuple[str, int, int]:
-        return status.cluster_id, status.node, status.pid  # a restored copy has another pid
+        # A restored copy has the same IDs, but usually another pid.
+        return status.cluster_id, status.node, status.pid
 
     usable = [each for each in expected if _is_endpoint(each) and _has_key_for(each, encryption)]
     nodes = identify(usable, encryption, timeout_s) if usable else []

@@ -195,7 +195,7 @@ def _host_section(settings: dict[str, Any], host: str) -> dict[str, Any]:
     """Return the `host` section of the settings, as it must be once the node's host is `host`."""
     section = dict(settings.get("host") or {})
     old_host = settings["nodes"][0].get("host", "localhost") if "nodes" in settings else host
-    # Any such name may have been the machine's own, because machines can be renamed.
+    # The old name may have been the machine's own, even if the machine has another name by now.
     leaves_name = old_host not in {host, "localhost"} and not is_ip_address(old_host)
     if leaves_name and section.get("listen_address") == EVERY_INTERFACE:
         del section["listen_address"]

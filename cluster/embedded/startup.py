@@ -67,7 +67,8 @@ def check_is_local(node: NodeAddress) -> None:
 def check_can_listen(node: NodeAddress, *, is_new: bool = False) -> None:
     """Raise `OpenError` unless the node's host is this one, and its ports are free there.
 
-    A new node has no settings yet, so its name decides whether it needs them on every interface.
+    With `is_new`, a node under the machine's own name needs them on all interfaces. An existing
+    node is not checked in that way, because it may itself be listening on one of them.
     """
     check_is_local(node)
     host = directory.EVERY_INTERFACE if is_new and directory.is_own_name(node.host) else node.host

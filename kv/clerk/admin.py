@@ -6,8 +6,8 @@ A request for an advertised address may go to a given endpoint instead (addresse
 load balancer, and ZeroMQ may have reconnected unseen to another node. A Hello therefore precedes
 such a request, and the answer is discarded unless the Welcome shows the right node.
 
-A login holds only for its connection. A request that needs one therefore carries it, and each
-attempt sends both to the same endpoint.
+A login holds only for its connection. If a request needs one, each attempt therefore sends a
+Login just before it, to the same endpoint.
 """
 
 from collections.abc import Callable
