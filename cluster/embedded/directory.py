@@ -123,12 +123,25 @@ def create_member(
 def set_address(data: Path, node: NodeAddress) -> None:
     """Record a new address for the directory's node, which must be stopped."""
     LAST_ADDRESS.remove(data / node.name)  # the caller has checked the move
-    settings = _read_config(data)
-    zone = settings["nodes"][0].get("zone", "")
-    _write_config(data, settings, node._replace(zone=zone))
+    update_config(data, node)
     known = members_file.read_members_file(data)
     updated = tuple(node if other.node_id == node.node_id else other for other in known.updated)
     members_file.write_members_file(data, known._replace(updated=updated))
+
+
+def update_config(data: Path, node: NodeAddress) -> None:
+    """Write the node's address, and the listen address that follows from it, to embedded.yaml."""
+    settings = _read_config(data)
+    zone = settings["nodes"][0].get("zone", "")
+    owner = (data / EMBEDDED_CONFIG).stat()
+    _write_config(data, settings, node._replace(zone=zone))
+    if owner.st_uid != os.geteuid():  # root has opened another user's directory
+        os.chown(data / EMBEDDED_CONFIG, owner.st_uid, owner.st_gid)
+
+
+def would_listen_everywhere(data: Path, node: NodeAddress) -> bool:
+    """Return whether the node would listen on all interfaces after `set_address`."""
+    return _host_section(_read_config(data), node.host).get("listen_address") == EVERY_INTERFACE
 
 
 def changes_listen_address(data: Path, node: NodeAddress) -> bool:

@@ -96,7 +96,7 @@ def _find_cluster(
         )
     node = directory.node_at(endpoint)
     try:
-        startup.check_can_listen(node, is_new=True)
+        startup.check_can_listen(node, everywhere=directory.is_own_name(node.host))
     except OpenError:
         if directory.is_empty(data):  # or else another worker has just started the node
             raise
@@ -124,9 +124,9 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
     key, new = read_key(data), directory.node_at(endpoint, old.node_id, old.name)
     startup.check_installed(data)
     if has_supervisor(data) and new.client_port == old.client_port:
-        startup.check_is_local(new)  # the node itself may have these ports on all interfaces
+        startup.check_is_local(new)  # the node itself may have these ports, until it is stopped
     else:
-        startup.check_can_listen(new)
+        startup.check_can_listen(new, everywhere=directory.would_listen_everywhere(data, new))
     if cluster.known_members().updated:
         members = [node.client for node in nodes if node != old]
         if not members or joining.find_cluster(members, key).member_at(endpoint) != new:
@@ -135,17 +135,32 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
                 f" `kvorum member move {old.name} {endpoint}` on a running host"
             )
     joining.check_not_a_copy(cluster, others)
-    if has_supervisor(data):
-        cluster.stop_supervisor()
-    directory.set_address(data, new)
+    _stop_and_set_address(cluster, new)
 
 
 def _follow_member_move(cluster: ClusterHandle, node: NodeAddress) -> None:
-    """Adapt the listen address after `kvorum member move`, which changes only members.json."""
+    """Update embedded.yaml after `kvorum member move`, which changes only members.json."""
     data = cluster.data
     has_moved = node.host != cluster.configured[0].host
-    if has_moved and cluster.runs(node) and directory.changes_listen_address(data, node):
+    if not (has_moved and cluster.runs(node)):
+        return
+    if directory.changes_listen_address(data, node):
         startup.check_installed(data)
-        if has_supervisor(data):
-            cluster.stop_supervisor()
-        directory.set_address(data, node)
+        _stop_and_set_address(cluster, node)
+    else:
+        directory.update_config(data, node)  # so that a later `open` does not count as a move
+
+
+def _stop_and_set_address(cluster: ClusterHandle, node: NodeAddress) -> None:
+    """Stop the node and record its address. If its ports are taken, leave it as it was."""
+    data = cluster.data
+    was_running = has_supervisor(data)
+    if was_running:
+        cluster.stop_supervisor()
+    try:
+        startup.check_can_listen(node, everywhere=directory.would_listen_everywhere(data, node))
+    except OpenError:
+        if was_running:
+            startup.restart(cluster)
+        raise
+    directory.set_address(data, node)

@@ -64,18 +64,18 @@ def check_is_local(node: NodeAddress) -> None:
         raise OpenError(f"{node.host} is not an address of this host: check `address`")
 
 
-def check_can_listen(node: NodeAddress, *, is_new: bool = False) -> None:
+def check_can_listen(node: NodeAddress, *, everywhere: bool = False) -> None:
     """Raise `OpenError` unless the node's host is this one, and its ports are free there.
 
-    With `is_new`, a node under the machine's own name needs them on all interfaces. An existing
-    node is not checked in that way, because it may itself be listening on one of them.
+    With `everywhere`, they must be free on all interfaces.
     """
     check_is_local(node)
-    host = directory.EVERY_INTERFACE if is_new and directory.is_own_name(node.host) else node.host
+    host = directory.EVERY_INTERFACE if everywhere else node.host
     if not wait_until(lambda: directory.has_free_ports(node, host), RELEASE_S):
+        where = " on some interface" if everywhere else ""
         raise OpenError(
-            f"{node.client} or {node.peer} is in use: stop the program that listens there, or"
-            " choose another port"
+            f"{node.client} or {node.peer} is in use{where}: stop the program that listens there,"
+            " or choose another port"
         )
 
 

@@ -153,3 +153,36 @@ def test_a_host_does_not_join_while_its_port_is_taken_on_another_interface(data,
     key = export_key(read_key(data))
     with pytest.raises(kvorum.OpenError, match="is in use"):
         kvorum.open(data.with_name("new"), address=f"h1:{port}", join="127.0.0.1:1", key=key)
+
+
+@pytest.mark.parametrize(("port_offset", "restarts"), [(0, 1), (1, 0)])
+def test_a_move_to_a_taken_port_leaves_the_node_as_it_was(
+    data, port, monkeypatch, port_offset, restarts
+):
+    """Only with the same port must the node stop to find out who has it."""
+    listen_address_after_open(data, f"127.0.0.1:{port}")
+    before = (data / EMBEDDED_CONFIG).read_text()
+    stop, restart = Mock(), Mock()
+    monkeypatch.setattr(opening, "has_supervisor", lambda _: True)
+    monkeypatch.setattr(ClusterHandle, "stop_supervisor", stop)
+    monkeypatch.setattr(startup, "restart", restart)
+    monkeypatch.setattr(startup, "RELEASE_S", 0)
+    monkeypatch.setattr(directory, "is_free", lambda _, host: host != "::")
+
+    with pytest.raises(kvorum.OpenError, match="is in use"):
+        kvorum.open(data, address=f"h1:{port + port_offset}")
+
+    assert (data / EMBEDDED_CONFIG).read_text() == before
+    assert stop.call_count == restart.call_count == restarts
+
+
+def test_a_listen_address_that_is_set_after_a_recorded_move_stays(data, port):
+    listen_address_after_open(data, f"db.test:{port}")
+    moved = directory.node_at(f"127.0.0.1:{port}")
+    known = members_file.read_members_file(data)
+    members_file.write_members_file(data, known._replace(updated=(moved,)))
+    listen_address_after_open(data, moved.client)
+
+    set_host_section(data, {"listen_address": "::"})
+
+    assert listen_address_after_open(data, moved.client) == "::"
