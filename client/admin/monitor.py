@@ -281,7 +281,10 @@ class ClusterStatus(NamedTuple):
         if not leaders:
             return None
         if unexplained := [node.name for node in leaders if not self._blocking_disks(node)]:
-            return stall_problem(unexplained, has_regions=self.has_regions)
+            reports = [self.health(node.id).replication for node in leaders]
+            awaited = {voter for report in reports for voter in report.stalled_by}
+            missing = [node.name for node in self.members if node.id in awaited and not node.is_up]
+            return stall_problem(unexplained, missing, has_regions=self.has_regions)
         names = {name for node in leaders for name in self._blocking_disks(node)}
         return blocking_disks_problem(", ".join(sorted(names)))
 

@@ -205,8 +205,15 @@ def disconnected_voters_problem(pairs: str) -> Problem:
     )
 
 
-def stall_problem(leaders: list[str], *, has_regions: bool) -> Problem:
-    """Describe leaders that cannot commit their entries, although no other check says why."""
+def stall_problem(leaders: list[str], missing: list[str], *, has_regions: bool) -> Problem:
+    """Describe leaders that cannot commit their entries, although no other check says why.
+
+    `missing` names the voters that they wait for, and that do not respond. Without those, the
+    others may be unable to elect another leader.
+    """
+    first = (
+        f"First bring back {', '.join(missing)}, and stop no node until then. " if missing else ""
+    )
     names = ", ".join(leaders)
     leader = "one of these leaders" if leaders[1:] else names
     where = f"in at least one region led by {names}" if has_regions else f"at the leader, {names}"
@@ -214,9 +221,9 @@ def stall_problem(leaders: list[str], *, has_regions: bool) -> Problem:
         check="writes",
         detail=f"writes are stalled {where}: an entry has not been committed for {STALL_S} s",
         fix=(
-            f"Check the nodes' disks, and the MTU of the network path between {names} and the other"
-            f" nodes. If only the host of {leader} is affected, stop that node, so that the others"
-            " elect another leader."
+            f"{first}Check the nodes' disks, and the MTU of the network path between {names} and"
+            f" the other nodes. If only the host of {leader} is affected, stop that node, so that"
+            " the others elect another leader."
         ),
         readiness_check=None,
         refuses_writes=True,

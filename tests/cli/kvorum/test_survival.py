@@ -200,6 +200,12 @@ def test_a_stall_is_reported_with_its_leader(view, capsys):
     assert results == [("writes", "failed")]
 
 
+@pytest.mark.parametrize("down", [[], [2]])
+def test_a_voter_that_is_down_must_return_before_a_stalled_leader_is_stopped(down, capsys):
+    text, _, _ = report_on(with_counters(cluster("pqr", down=down), node1=STALLED), capsys)
+    assert ("First bring back node2, and stop no node" in text) == bool(down)
+
+
 def test_the_stall_of_a_sharded_region_withdraws_the_promise(capsys):
     stalled = {"stalled_regions": 1, "stalled_by_1": 1, "stalled_by_3": 1}
     view = with_counters(cluster("pqrst", counters=SPREAD), node2=stalled)
@@ -214,7 +220,7 @@ def test_a_stall_that_disks_explain_gets_only_their_advice(disk, down, capsys):
 
     text, fields, results = report_on(view, capsys)
 
-    assert "hung or full disk on node2" in text
+    assert "the disk is hung or full on node2" in text
     assert "MTU" not in text and "stop that node" not in text
     assert fields["stalled_leaders"] == ["node1"] and results == [("writes", "failed")]
 
