@@ -192,9 +192,11 @@ def test_with_lazy_apps_a_worker_that_starts_at_import_runs_jobs(clerk, serve, t
 
 @pytest.mark.slow
 @needs_program("uwsgi")
-def test_a_cache_that_was_refused_at_import_works_in_a_worker_and_a_mule(clerk, serve):
-    master = serve(PRELOADED_APP, "--mule")
+def test_a_cache_that_was_refused_at_import_works_in_a_worker_and_a_mule(clerk, serve, tmp_path):
+    master = serve(PRELOADED_APP, "--mule", "--hook-accepting=write:accepting yes")
     until(lambda: clerk.count("started/") == 2)
+    # A worker that is still starting misses the signal, which delays the reload by a minute.
+    until((tmp_path / "accepting").exists)
     master.send_signal(signal.SIGHUP)  # a thread of libzmq in the master would abort the reload
     until(lambda: clerk.count("started/") == 4)
     assert all(ADVICE in item.value.decode() for item in clerk.scan("started/"))
