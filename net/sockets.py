@@ -77,6 +77,13 @@ LOCAL_RECONNECT_MS = 10
 CLIENT_HANDSHAKE_MS = 5000
 """A client's handshake may take as long as a request, or it could never reach a slow node."""
 
+DOWN_S_MAX = 10.0
+"""How long a DEALER may be without a connection before its owner replaces it.
+
+libzmq reconnects by itself, except after a handshake that was refused or answered in another
+protocol. A proxy without a route does the latter, with an HTTP error.
+"""
+
 BACKLOG = 256
 """The length of the queue of connections waiting to be accepted."""
 
@@ -187,7 +194,7 @@ def tcp_dealer(
     monitored: int = 0,
     frames_max: int = _OPTIONS[zmq.SNDHWM],
 ) -> Socket:
-    """Create a DEALER that keeps reconnecting to `address`.
+    """Create a DEALER that keeps reconnecting to `address`, except as `DOWN_S_MAX` describes.
 
     Args:
         context: The ZeroMQ context.

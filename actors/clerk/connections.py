@@ -55,6 +55,7 @@ from ...net.local import short_name
 from ...net.resolver import REFRESH_S, is_omitted, resolve
 from ...net.sockets import (
     CLIENT_HANDSHAKE_MS,
+    DOWN_S_MAX,
     LOCAL_RECONNECT_MS,
     Context,
     connect,
@@ -224,6 +225,7 @@ class Connection:
         self.doubted_since = NEVER  # when DNS omitted the address, until the right node answers
         self.introduce_at = -NEVER
         self.is_up = False
+        self.down_since = now  # NEVER while it is up
         # The server's version is None until it is requested, and "" until the response arrives.
         self.version: str | None = None
         self.is_protocol_in_doubt = False  # while the version is awaited, or if it has another one
@@ -266,6 +268,10 @@ class Connection:
             return ""
         version = self.version or (self.refusal and "an unknown version")
         return f"{self.endpoint} runs {version}, but this is {OWN_VERSION}" if version else ""
+
+    def is_down_too_long(self, now: float) -> bool:
+        # A socket whose send queue is full is not up either, but it may still be receiving.
+        return now - max(self.down_since, self.received_at) >= DOWN_S_MAX
 
     def needs_attention(self) -> bool:
         """Return whether the socket has an unread message, or its connection state changed."""
@@ -481,7 +487,7 @@ class Connections:
         return self.core.close()
 
     def _maintain(self, now: float) -> None:
-        """Replace connections that are stuck or at outdated IP addresses, and diagnose failures."""
+        """Replace connections that are down, stuck or at outdated addresses. Diagnose failures."""
         self._maintain_at = now + REFRESH_S
         for connection in list(self._by_endpoint.values()):
             if connection.buffered is not None:  # an address that drops packets causes no event
@@ -495,9 +501,25 @@ class Connections:
             elif not connection.local:
                 self._verify_address(connection, now)
                 self._replace_if_stuck(connection, now)
+        for connections in (self._by_endpoint, self._spares, self._replacements):
+            self._replace_those_down(connections, now)
         remote = [endpoint for endpoint, each in self._by_endpoint.items() if not each.local]
         if self._probe and remote:
             self._probe.poll(remote, now)
+
+    def _replace_those_down(self, connections: dict[str, Connection], now: float) -> None:
+        for endpoint, old in list(connections.items()):
+            if old.is_down_too_long(now):
+                self._check(old, now)  # it may have connected while this client was idle
+            if not old.is_down_too_long(now):
+                continue
+            try:
+                new = self._open(endpoint, old.server_key)
+            except (zmq.ZMQError, OSError):  # out of descriptors, so the next check tries again
+                continue
+            new.buffered = old.buffered  # requests must not wait for a server that is still down
+            connections[endpoint] = new
+            self._close(old)
 
     def _replace_if_stuck(self, connection: Connection, now: float) -> None:
         """Open a second connection beside one that is stuck, and switch over once it is up.
@@ -581,6 +603,7 @@ class Connections:
         was_up, connection.is_up = connection.is_up, is_up
         if is_up is not was_up:
             self._check_keys_at = now
+            connection.down_since = NEVER if is_up else now
         if was_up and not is_up:  # the server may come back with another version
             connection.version = connection.refusal = None
             connection.is_protocol_in_doubt = False

@@ -8,6 +8,9 @@ from typing import Self
 
 from kvorum.config import split_endpoint
 
+FOREIGN_GREETING = b"\xff" + bytes(8) + b"\x7f\x03\x01" + b"OTHER".ljust(52, b"\0")
+"""Names an unknown ZMTP mechanism. An HTTP error would fail only an encrypted handshake."""
+
 
 class Relay:
     """Forwards the connections to a loopback port to `target`. Use it as a context manager.
@@ -17,6 +20,7 @@ class Relay:
     Attributes:
         endpoint: Where it listens.
         accepted: How many connections it has accepted.
+        has_route: While this is false, the handshake of each new connection fails.
     """
 
     def __init__(self, target: str | list[str], port: int = 0) -> None:
@@ -24,6 +28,7 @@ class Relay:
         self._listener = socket.create_server(("127.0.0.1", port))
         self.endpoint = f"127.0.0.1:{self._listener.getsockname()[1]}"
         self.accepted = 0
+        self.has_route = True
         self._stuck_through = 0  # the connections up to this number forward nothing
         self._sockets: list[socket.socket] = []
         self._acceptor = threading.Thread(target=self._accept, daemon=True)
@@ -46,8 +51,17 @@ class Relay:
         with suppress(OSError):
             while True:
                 near, _ = self._listener.accept()
+                has_route = self.has_route
                 self.accepted += 1
-                self._connect(near, self.accepted)
+                if has_route:
+                    self._connect(near, self.accepted)
+                else:
+                    self._refuse(near)
+
+    def _refuse(self, near: socket.socket) -> None:
+        self._sockets.append(near)  # libzmq would reconnect if it noticed a reset first
+        with suppress(OSError):
+            near.sendall(FOREIGN_GREETING)
 
     def _connect(self, near: socket.socket, number: int) -> None:
         host, port = split_endpoint(next(self._targets))

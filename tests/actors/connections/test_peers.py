@@ -4,7 +4,7 @@ import errno
 import math
 import socket
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from random import Random
 from threading import Event
 
@@ -23,9 +23,12 @@ from kvorum.messages.peer import (
     PeerMessage,
     Ping,
 )
+from kvorum.net import dialer
 from kvorum.net.keys import make_key, peer_port_keys
+from kvorum.net.sockets import tcp_dealer
 from kvorum.raftstore.bootstrap import Bootstrap
 from tests.support.needs import needs_loopback_range
+from tests.support.relay import Relay
 from tests.support.waiting import DEADLINE_S, stays, until
 
 CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership((1, 2)), 0, b"chunk", done=True)
@@ -203,6 +206,47 @@ def test_connections_are_replaced_only_while_pings_go_unanswered(tmp_path, monke
             stays(lambda: connections_used() == 4, 0.3)
 
 
+@pytest.mark.parametrize("is_replacement", [False, True])
+def test_a_failed_handshake_is_retried(tmp_path, monkeypatch, is_replacement):
+    monkeypatch.setattr(peers, "STUCK_S", 0)
+    key = make_key(tmp_path)
+    keys = peer_port_keys(key)
+    member_state = MemberState(11, MemberStage.INITIAL, ((1, 11), (2, 22)))
+    bootstrap = Bootstrap(1, {2}, 0, member_state, Random(1))
+
+    def receive_on_both_connections() -> bool:
+        transport.replace_stuck_connections()
+        transport.send([CHUNK, HEARTBEAT])
+        senders = set()
+        while other.poll(10):
+            senders.add(other.recv_multipart()[0])
+        return len(senders) == 2
+
+    with zmq.Context() as context, context.socket(zmq.ROUTER) as other, ExitStack() as stack:
+        other.setsockopt(zmq.CURVE_SERVER, 1)
+        other.setsockopt(zmq.CURVE_SECRETKEY, keys.secret)
+        port = other.bind_to_random_port("tcp://127.0.0.1")
+        proxy = stack.enter_context(Relay(f"127.0.0.1:{port}"))
+        proxy.has_route = is_replacement
+        bind, endpoints = ("127.0.0.1", 0), {2: proxy.endpoint}
+        transport = PeerTransport(context, key, keys, 1, bind, endpoints, bootstrap, Event())
+        stack.callback(transport.close)
+        if is_replacement:
+            until(receive_on_both_connections)
+            proxy.get_stuck()
+            proxy.has_route = False
+            while other.poll(10):
+                other.recv_multipart()
+            transport.send([Ping(0, 1, 2, is_reply=False, sent_at=0, write_ticks=0, pause_ticks=0)])
+            transport.replace_stuck_connections()
+        until(lambda: proxy.accepted >= (4 if is_replacement else 2))
+        proxy.has_route = True
+        stays(lambda: not receive_on_both_connections(), 0.2)
+
+        monkeypatch.setattr(dialer, "DOWN_S_MAX", 0.5)
+        until(receive_on_both_connections)
+
+
 class ScarceContext(zmq.Context[zmq.Socket[bytes]]):
     """A context that can create only `free` more sockets, as if descriptors had run out."""
 
@@ -248,3 +292,19 @@ def test_a_dial_is_repeated_later_if_it_lacks_a_descriptor(tmp_path, monkeypatch
         context.free = 2
         dial()
         assert len(context.open_sockets() - before) == 2
+
+
+def test_a_socket_that_is_down_is_kept_until_a_descriptor_is_free(monkeypatch):
+    def connect(_key: bytes) -> zmq.Socket[bytes]:
+        return tcp_dealer(context, "127.0.0.1:1", 1, None)
+
+    with ScarceContext() as context, closing(dialer.Dialer(connect, [b""])) as connection:
+        monkeypatch.setattr(dialer, "DOWN_S_MAX", 0)
+        old = connection.socket
+        context.free = 0
+        connection.redial([b""])
+        assert connection.socket is old and not old.closed
+
+        context.free = 1
+        connection.redial([b""])
+        assert context.open_sockets() == {id(connection.socket)} != {id(old)}

@@ -1,14 +1,15 @@
-"""Connections on which nothing arrives any more, although a proxy keeps them open."""
+"""Connections that a proxy keeps open although nothing arrives, or whose handshake it spoils."""
 
 import os
 import signal
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
 
-from kvorum import Clerk, ErrorCode, Unavailable
+from kvorum import AsyncClerk, Clerk, ErrorCode, Unavailable
 from kvorum.actors.clerk import connections
 from kvorum.config import split_endpoint
 from tests.cluster.network.conftest import PEER_OFFSET, ForwardedCluster
@@ -77,6 +78,31 @@ def test_a_request_other_than_hello_may_go_unanswered(sidecar):
         with pytest.raises(Unavailable):
             db.admin.status(sidecar.endpoint, timeout=3 * STUCK_S)
         assert sidecar.accepted == accepted
+
+
+def test_a_connection_that_takes_over_is_replaced_if_its_handshake_fails(sidecar, monkeypatch):
+    monkeypatch.setattr(connections, "DOWN_S_MAX", 0.5)
+    with Clerk(sidecar.endpoint, timeout=DEADLINE_S) as db, ThreadPoolExecutor() as threads:
+        db.put("key", "value")
+        sidecar.get_stuck()
+        sidecar.has_route = False
+        accepted = sidecar.accepted
+        read = threads.submit(db.get, "key")
+        until(lambda: sidecar.accepted > accepted)
+
+        sidecar.has_route = True
+        assert read.result() == b"value"
+
+
+async def test_a_failed_handshake_is_retried(sidecar, monkeypatch):
+    monkeypatch.setattr(connections, "DOWN_S_MAX", 0.5)
+    sidecar.has_route = False
+    async with AsyncClerk(sidecar.endpoint, timeout=DEADLINE_S) as db:
+        with pytest.raises(Unavailable, match=sidecar.endpoint):
+            await db.get("key", timeout=2)
+
+        sidecar.has_route = True
+        await db.put("key", "value")
 
 
 def test_a_paused_node_stays_connected_but_silent(node, sidecar):
