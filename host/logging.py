@@ -64,14 +64,12 @@ class EventLog:
             return
         if fields.get("region") == SYSTEM_REGION:
             del fields["region"]  # a cluster without sharded spaces never mentions regions
-        if self._style == "json":
-            head = {"time": stamp(), "level": level, "node": self._node, "event": name}
-            line = json.dumps(head | fields, default=str)
-        else:
-            pairs = " ".join(f"{key}={value}" for key, value in fields.items() if value is not None)
-            line = f"{stamp()} {level:<7} {self._node} {name.replace('_', ' ')} {pairs}".rstrip()
-            line = line.replace("\n", "\n    ")  # a traceback is indented below its event
-        self._write(level, line)
+        self._write(level, self._format(name, level, fields))
+
+    def describe_dropped(self, lines: int) -> str:
+        """Return the line with which `queue_output` reports that it has dropped lines."""
+        line = self._format("log_lines_dropped", "warning", {"lines": lines})
+        return self._for_journal("warning", line)
 
     def audit(self, record: Mapping[str, object]) -> None:
         """Log an audit record, whatever the minimum level is."""
@@ -92,9 +90,21 @@ class EventLog:
             self._reported[name] = (time.monotonic(), total)
             self.event(name, "warning", new=total - reported, **counts)
 
-    def _write(self, level: str, line: str) -> None:
+    def _format(self, name: str, level: str, fields: dict[str, object]) -> str:
+        if self._style == "json":
+            head = {"time": stamp(), "level": level, "node": self._node, "event": name}
+            return json.dumps(head | fields, default=str)
+        pairs = " ".join(f"{key}={value}" for key, value in fields.items() if value is not None)
+        line = f"{stamp()} {level:<7} {self._node} {name.replace('_', ' ')} {pairs}".rstrip()
+        return line.replace("\n", "\n    ")  # a traceback is indented below its event
+
+    def _for_journal(self, level: str, line: str) -> str:
+        """Return the line as the journal expects it, or unchanged if it goes elsewhere."""
         if self._style != "json" and is_journal():
             _timestamp, line = line.split(" ", 1)  # the journal shows its own
+        return with_priority(level, line)
+
+    def _write(self, level: str, line: str) -> None:
         with suppress(OSError):  # the log may be on a full disk
-            sys.stderr.write(with_priority(level, line) + "\n")
+            sys.stderr.write(self._for_journal(level, line) + "\n")
             sys.stderr.flush()

@@ -20,6 +20,7 @@ from ...host.markers import OUTDATED
 from ...host.markers.key_generation import check_generation, record_generation
 from ...host.markers.last_address import Addressing
 from ...host.markers.outdated import describe_outdated
+from ...host.output import finish_output
 from ...kv.region.hash_check import StateMismatch
 from ...messages.client import CounterList
 from ...messages.history import CorruptRecord
@@ -189,6 +190,7 @@ class NodeProcess:
         if not all(stopped):
             if error:
                 self.log.event("refused", "error", reason=error)
+            finish_output()
             os._exit(FAILED)  # a stuck thread must not keep a dead node alive
         self.context.destroy(linger=0)
         if error:

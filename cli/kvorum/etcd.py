@@ -12,6 +12,7 @@ from ...cluster.handle import ClusterHandle, Selector
 from ...config import ALL_INTERFACES, ConfigError, split_endpoint
 from ...gateways.etcd.sidecar import send_health
 from ...host.logging import EventLog
+from ...host.output import queue_output
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...messages.gateway_health import GatewayHealth, GatewayState
 from ...net.local import socket_path
@@ -90,6 +91,7 @@ def gateway(
 
     config = ClusterHandle.select(selector, use_record=False).config
     log = EventLog("etcd-gateway", config.logging.level, config.logging.format)
+    queue_output(log.describe_dropped, includes_stdout=True)
     tls = load_tls(log, **tls_options)
     with as_invalid_input(ValueError, PortUnavailable):
         # Even with --endpoints, a readable cluster.key makes the gateway the operator.
@@ -143,6 +145,7 @@ def _serve_sidecar(
     config = handle.config
     node = config.node(name)
     log = EventLog(name, config.logging.level, config.logging.format)
+    queue_output(log.describe_dropped)
     cluster = ServedCluster(
         config.nodes,
         config.etcd_url,

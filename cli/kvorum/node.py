@@ -19,6 +19,7 @@ from ...gateways.web.settings import PageSettings
 from ...host.logging import EventLog
 from ...host.markers.last_address import Addressing
 from ...host.members_file import read_members_file, unexplained_move
+from ...host.output import queue_output
 from ...net.resolver import connect_locally
 from ...platforms.processes import exit_with_parent, mark_as_daemon
 from ...platforms.systemd import Notifier
@@ -67,12 +68,13 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         mark_as_daemon()
     config = cluster.config
     address = config.node(name)
+    log = EventLog(name, config.logging.level, config.logging.format)
+    queue_output(log.describe_dropped)
     # An attached process may hold leases that it could not renew while the node was stopped.
     counts_downtime = cluster.is_private and is_detached(cluster.data)
     # This precedes the gateways, which would forward requests to the original of a copy.
     addressing = _check_address(cluster, name, notifier, is_unattended=not supervisor_pid)
     connect_locally(config, address)
-    log = EventLog(name, config.logging.level, config.logging.format)
     partitioned = threading.Event()
     if supervisor_pid:
         listen_to_parent(partitioned, log)

@@ -21,6 +21,7 @@ from ...cluster.launch.supervisor import StartupWaiter
 from ...cluster.status.members import LocalMonitor
 from ...config import ConfigError, seconds
 from ...host.logging import stamp
+from ...host.output import queue_output
 from ...platforms.files import make_directory
 from ..commands import Command
 from ..output import ExitCode, wants_json
@@ -37,16 +38,20 @@ class EventPrinter:
         self._log_format = log_format
 
     def on_event(self, event: str) -> None:
-        line = f"{stamp()} {event}"
-        if self._log_format == "json":
-            line = json.dumps(
-                {"time": stamp(), "level": "info", "node": "launcher", "event": event}
-            )
         with suppress(OSError):  # a full disk must not stop the nodes
-            print(line, flush=True)
+            print(self._format(event, "info"), flush=True)
 
     def on_view(self, view: ClusterStatus) -> None:
         """Ignore updates of the cluster's status, since this printer shows only events."""
+
+    def describe_dropped(self, lines: int) -> str:
+        """Return the line with which `queue_output` reports that it has dropped lines."""
+        return self._format(f"log lines dropped: {lines}", "warning")
+
+    def _format(self, event: str, level: str) -> str:
+        if self._log_format == "json":
+            return json.dumps({"time": stamp(), "level": level, "node": "launcher", "event": event})
+        return f"{stamp()} {event}"
 
 
 @click.command(
@@ -94,6 +99,9 @@ def up(
         waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
         wrap = EmbeddedObserver if embedded else None
         raise click.exceptions.Exit(supervise(cluster, printer, waiter, embedded=wrap))
+    is_live = not background and sys.stdout.isatty() and not wants_json()
+    if not (background or is_live):
+        queue_output(printer.describe_dropped, includes_stdout=True)
     warn_if_config_ignored(cluster)
     addresses = check_ports(cluster)
     # This comes last, because a new key would lock commands out of the cluster that has the ports.
@@ -105,7 +113,7 @@ def up(
         log_format = selector.log_format
         cluster = cluster._replace(selector=cluster.selector._replace(log_format=log_format))
         start_in_background(cluster, addresses, timeout)
-    elif sys.stdout.isatty() and not wants_json():
+    elif is_live:
         from .screen import LiveScreen  # noqa: PLC0415
 
         location = f"Data and logs are in {cluster.data}"

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from ....client.target import operator_target
 from ....config import BYTES_MAX, Config, ConfigError, NodeAddress, join_endpoint
 from ....host.logging import EventLog
+from ....host.output import queue_output
 from ....kv.commands.validate import LIST_LENGTH_MAX
 from ....messages.client import VALUE_BYTES_LIMIT
 from ....net.addresses import bind
@@ -131,6 +132,7 @@ def run_member(
     token_lifetime = _token_lifetime(options, warn)
     style = "json" if options.log_format == "json" else "human"
     log = EventLog(options.name, LOG_LEVELS[options.log_level], style)
+    queue_output(log.describe_dropped, includes_stdout=True)
     progress_s = _seconds(
         "--watch-progress-notify-interval", options.watch_progress_notify_interval, "ns"
     )
