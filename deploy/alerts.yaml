@@ -21,8 +21,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Writes in {{ $labels.job }} are stalled: the leader {{ $labels.instance }} cannot commit them."
-          action: "Run `kvorum status`. Check the nodes' disks, and the MTU of the network path between the nodes. If only this leader's host is affected, stop this node."
+          summary: "Writes in {{ $labels.job }} are stalled: the leader {{ $labels.instance }} refuses them or cannot commit them."
+          action: "Run `kvorum status`. Check the nodes' disks, and the MTU and the bandwidth of the network path between the nodes. Stop a node only if `kvorum status` advises it."
 
       - alert: KvorumLeaderUnreachable
         expr: kvorum_leader_reachable == 0

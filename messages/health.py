@@ -14,7 +14,7 @@ from .client import PlacementProblems, reported_release
 from .remedies import ALARMS
 
 STALL_S = 10
-"""For how long an entry may stay uncommitted, or missing on a voter, before that is reported."""
+"""For how long writes may be stalled, or missing on a voter, before that is reported."""
 
 
 class DiskReport(NamedTuple):
@@ -88,7 +88,7 @@ class ReplicationReport(NamedTuple):
     The system region counts as one of them. Each mapping counts regions, by a voter's node ID.
     """
 
-    stalled_regions: int | None  # those that have not committed their entry
+    stalled_regions: int | None  # those that have not committed their entry, or refuse all users
     stalled_by: Mapping[int, int]  # the voters that lack the entry of a stalled region
     late: Mapping[int, int]  # the voters that lack the entry of a region that is not stalled
 

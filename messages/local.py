@@ -124,6 +124,7 @@ class LogStatusRequest(NamedTuple):
     """Ask Raft for its log indexes and counters. The response is `LogStatus`."""
 
     region: int
+    refusing_regions: tuple[int, ...] = ()  # they count as stalled, because they refuse all users
 
 
 class LogStatus(NamedTuple):

@@ -48,12 +48,14 @@ class Reporter:
     def on_stopped(self, region: int) -> None:
         self._traces.pop(region, None)
 
-    def counters(self, delay_monitor: DelayMonitor, tick_ms: int) -> CounterList:
+    def counters(
+        self, delay_monitor: DelayMonitor, tick_ms: int, refusing_regions: Sequence[int]
+    ) -> CounterList:
         try:
             return (
                 *self._counters.counters(),
                 *delay_monitor.counters(tick_ms),
-                *self._stalls.counters(),
+                *self._stalls.counters(refusing_regions),
             )
         except Exception as error:  # noqa: BLE001
             self._contain(error)

@@ -5,7 +5,7 @@ committed. Otherwise, a voter that lacks the entry is *late*. Neither affects Ra
 """
 
 from collections import Counter, deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ..messages.client import CounterList
@@ -58,8 +58,11 @@ class StallDetector:
         for region, history in self._histories.items():
             history.last_indexes.append(self._peers[region].raft.log.last_index)
 
-    def counters(self) -> CounterList:
-        """Count the stalled groups, and for each voter the groups in which it lacks the entry."""
+    def counters(self, refusing_regions: Sequence[int]) -> CounterList:
+        """Count the stalled groups, and for each voter the groups in which it lacks the entry.
+
+        `refusing_regions` are stalled too, because the KVServer refuses all of their users.
+        """
         stalled = 0
         stalled_by = Counter[int]()
         late = Counter[int]()
@@ -73,6 +76,8 @@ class StallDetector:
             if raft.commit_index < index:
                 stalled += 1
                 stalled_by.update(set(map(node_of, lacking)))
+            elif peer.region in refusing_regions:
+                stalled += 1
             else:
                 late.update(set(map(node_of, lacking - {raft.server_id})))
         return (

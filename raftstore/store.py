@@ -453,7 +453,9 @@ class Store:
             peer.propose(message, self._space, full_nodes)
             return
         if kind is LogStatusRequest:
-            counters = self.reporter.counters(self._delay_monitor, self._tick_ms)
+            counters = self.reporter.counters(
+                self._delay_monitor, self._tick_ms, message.refusing_regions
+            )
             if self._is_superseded and not self.system.raft.leader_id:
                 counters = (*counters, ("superseded", 1))
             peer.report_status(counters, self.reporter.bugs)

@@ -282,9 +282,13 @@ class ClusterStatus(NamedTuple):
             return None
         if unexplained := [node.name for node in leaders if not self._blocking_disks(node)]:
             reports = [self.health(node.id).replication for node in leaders]
-            awaited = {voter for report in reports for voter in report.stalled_by}
+            # A leader that refuses all users awaits no voter, but its successor may need any.
+            awaited = {voter for report in reports for voter in report.stalled_by or self.voters}
             missing = [node.name for node in self.members if node.id in awaited and not node.is_up]
-            return stall_problem(unexplained, missing, has_regions=self.has_regions)
+            has_leader = bool(self.leader or self.unreachable_leader)
+            return stall_problem(
+                unexplained, missing, has_regions=self.has_regions, has_leader=has_leader
+            )
         names = {name for node in leaders for name in self._blocking_disks(node)}
         return blocking_disks_problem(", ".join(sorted(names)))
 

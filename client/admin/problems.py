@@ -205,26 +205,37 @@ def disconnected_voters_problem(pairs: str) -> Problem:
     )
 
 
-def stall_problem(leaders: list[str], missing: list[str], *, has_regions: bool) -> Problem:
-    """Describe leaders that cannot commit their entries, although no other check says why.
+def stall_problem(
+    leaders: list[str], missing: list[str], *, has_regions: bool, has_leader: bool
+) -> Problem:
+    """Describe leaders that cannot commit their entries, or that refuse all users.
 
-    `missing` names the voters that they wait for, and that do not respond. Without those, the
-    others may be unable to elect another leader.
+    `missing` names the voters that they may depend on, and that do not respond. Without those, the
+    others may be unable to elect another leader. `has_leader` refers to the whole cluster.
     """
-    first = (
-        f"First bring back {', '.join(missing)}, and stop no node until then. " if missing else ""
-    )
     names = ", ".join(leaders)
-    leader = "one of these leaders" if leaders[1:] else names
     where = f"in at least one region led by {names}" if has_regions else f"at the leader, {names}"
+    check = (
+        "Check the nodes' disks, and the MTU and the bandwidth of the network path between"
+        f" {names} and the other nodes."
+    )
+    if has_leader:
+        leader = "one of these leaders" if leaders[1:] else names
+        fix = (
+            f"{check} If only the host of {leader} is affected, stop that node, so that the others"
+            " elect another leader."
+        )
+        if missing:
+            fix = f"First bring back {', '.join(missing)}, and stop no node until then. {fix}"
+    else:
+        fix = (
+            "The cluster has no leader, so start any node that is down, and keep the others"
+            f" running. {check}"
+        )
     return Problem(
         check="writes",
-        detail=f"writes are stalled {where}: an entry has not been committed for {STALL_S} s",
-        fix=(
-            f"{first}Check the nodes' disks, and the MTU of the network path between {names} and"
-            f" the other nodes. If only the host of {leader} is affected, stop that node, so that"
-            " the others elect another leader."
-        ),
+        detail=f"writes are stalled {where}: they have been refused or uncommitted for {STALL_S} s",
+        fix=fix,
         readiness_check=None,
         refuses_writes=True,
     )

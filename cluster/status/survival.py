@@ -108,7 +108,7 @@ def _why_unknown(view: ClusterStatus) -> str:
     if len(view.voters - down_members(view)) < view.quorum:
         return f"too few voters {'can store writes' if view.exhausted else 'respond'}"
     if view.stalled_leaders:
-        return "it cannot commit writes"
+        return "its writes are stalled"
     return ""
 
 

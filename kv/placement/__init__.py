@@ -10,6 +10,7 @@ peers.py           makes the node's replicas match the catalog
 reports.py         measures them for the controller
 copy_rounds.py     makes the copy for a split or a merge catch up with the writes
 notice_relay.py    carries the notices with which regions finish transactions
+refusals.py        reports a stall if the node keeps refusing users
 zones.py           gets the node's zone into the catalog
 settings.py        has the thresholds, which the controller also uses
 

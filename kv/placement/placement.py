@@ -32,6 +32,7 @@ from .exposure import Exposure, Voters, exposure_of
 from .monitor import ChangeLog, ClusterReports, store_gauges
 from .notice_relay import NoticeRelay
 from .peers import LocalPeers, StoreSetup
+from .refusals import RefusalTimer
 from .view import DOWN_REPORTS, Cluster
 from .zones import ZoneRecorder
 
@@ -87,6 +88,7 @@ class Placement:
         self._containment = services.containment
         self._setup = setup
         self.zones = ZoneRecorder(zone, self._system, services.outbox, services.timers)
+        self.refusals = RefusalTimer(regions)
         self._interval_ms = setup.settings.report_ms
         self._relay = NoticeRelay(regions, services.outbox, services.timers, self._interval_ms)
         self._controller: Controller | None = None
@@ -246,6 +248,7 @@ class Placement:
         """
         self._now_ms = now_ms
         self._confirm(now_ms)
+        self.refusals.on_turn(now_ms, may_authorize=self._system_replica.may_authorize)
         self._relay.turn()
         if ended := self._system.machine.leases.take_ended():
             for region in self._regions.values():

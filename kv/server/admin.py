@@ -168,7 +168,8 @@ class AdminService:
         elif isinstance(request, ReportRequest):
             region = request.region if isinstance(request, StatusRequest) else SYSTEM_REGION
             if region not in self._status_requests:
-                self._outbox.to_raft.append(LogStatusRequest(region))
+                refusing = self._placement.refusals.stalled_regions(self._timers.now_ms)
+                self._outbox.to_raft.append(LogStatusRequest(region, refusing))
             queue = self._status_requests.setdefault(region, [])
             if self._has_room(queue, client, STATUS_QUEUED_MAX):
                 queue.append((client, request))

@@ -55,9 +55,9 @@ class Cluster:
             while any([self._turn(store) for store in self.stores.values()]):  # noqa: C419
                 pass
 
-    def report(self, node=1):
+    def report(self, node=1, refusing=()):
         store = self.stores[node]
-        store.on_local([LogStatusRequest(SYSTEM_REGION)])
+        store.on_local([LogStatusRequest(SYSTEM_REGION, refusing)])
         (status,) = (each for each in store.turn().to_server if type(each) is LogStatus)
         return health_of(dict(status.counters)).replication
 
@@ -92,6 +92,17 @@ def test_an_uncommitted_entry_is_a_stall_from_ten_seconds_on_until_it_commits(re
     cluster.starved = set()
     cluster.run(0.2)
     assert cluster.report() == HEALTHY
+
+
+def test_a_region_that_refuses_users_is_counted_once():
+    cluster = Cluster()
+    cluster.start_region()
+    assert cluster.report(refusing=(REGION,)) == ReplicationReport(1, stalled_by={}, late={})
+
+    cluster.starved = {2, 3}
+    cluster.write(REGION)
+    cluster.run(STALL_S + 2)
+    assert cluster.report(refusing=(REGION,)).stalled_regions == 1
 
 
 def test_an_idle_cluster_reports_nothing():

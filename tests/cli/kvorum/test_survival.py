@@ -164,6 +164,7 @@ def test_regions_are_not_promised_to_survive_beside_an_exhausted_disk():
 
 
 STALLED = {"stalled_regions": 1, "stalled_by_2": 1, "stalled_by_3": 1}
+REFUSING = {"stalled_regions": 1}
 HUNG = {"disk_hung": 1}
 
 
@@ -200,10 +201,18 @@ def test_a_stall_is_reported_with_its_leader(view, capsys):
     assert results == [("writes", "failed")]
 
 
+@pytest.mark.parametrize("stall", [STALLED, REFUSING])
 @pytest.mark.parametrize("down", [[], [2]])
-def test_a_voter_that_is_down_must_return_before_a_stalled_leader_is_stopped(down, capsys):
-    text, _, _ = report_on(with_counters(cluster("pqr", down=down), node1=STALLED), capsys)
+def test_a_voter_that_is_down_must_return_before_a_stalled_leader_is_stopped(down, stall, capsys):
+    text, _, _ = report_on(with_counters(cluster("pqr", down=down), node1=stall), capsys)
     assert ("First bring back node2, and stop no node" in text) == bool(down)
+
+
+def test_no_node_is_to_be_stopped_while_the_cluster_has_no_leader():
+    view = with_counters(cluster("pqr", counters=SPREAD, down=[1]), node2=REFUSING)
+    (problem,) = view.problems
+    assert "led by node2" in problem.detail
+    assert "stop" not in problem.fix.lower() and "keep the others running" in problem.fix
 
 
 def test_the_stall_of_a_sharded_region_withdraws_the_promise(capsys):

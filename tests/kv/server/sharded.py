@@ -87,6 +87,7 @@ class Sharded:
 
     Attributes:
         notices: How many notices each turn has sent to the other nodes, which never reply.
+        read_index: How far the node must have applied the system region to authorize users.
     """
 
     def __init__(self, *, has_auth: bool = True) -> None:
@@ -97,6 +98,7 @@ class Sharded:
         self.server = start_leader(catalog, info, limits)
         self.now_ms, self.ids = 0, count(1)
         self.notices: list[int] = []
+        self.read_index = 0
         self._sessions: dict[tuple[bytes, int], list[int]] = {}  # the ID and the next sequence
         self.run(3 * TURN_MS)
         if has_auth:
@@ -125,7 +127,7 @@ class Sharded:
                 self.server.on_raft(Proposed(message.region, message.number, 3, index))
                 self.server.on_raft(Committed(message.region, index, (entry,)))
             elif type(message) is ReadIndexRequest:
-                self.server.on_raft(ReadIndexResponse(SYSTEM, CONFIRMATION, 0))
+                self.server.on_raft(ReadIndexResponse(SYSTEM, CONFIRMATION, self.read_index))
         return replies
 
     def run(self, ms: int) -> None:
