@@ -7,7 +7,8 @@ load balancer, and ZeroMQ may have reconnected unseen to another node. A Hello t
 such a request, and the answer is discarded unless the Welcome shows the right node.
 
 A login holds only for its connection. If a request needs one, each attempt therefore sends a
-Login just before it, to the same endpoint.
+Login just before it, to the same endpoint. A node without a leader delays its answer to a Login
+that it cannot verify, and meanwhile denies the request. That denial is ignored.
 """
 
 from collections.abc import Callable
@@ -69,6 +70,7 @@ class _Call:
     send_at: float = -NEVER  # NEVER while it is in flight
     sent_to: str = ""  # the only endpoint whose answer counts
     needs_welcome: bool = False  # after a translation, until a Welcome has shown the right node
+    awaits_login: bool = False  # until the attempt's Login has succeeded
 
 
 class NodeCalls:
@@ -105,6 +107,7 @@ class NodeCalls:
         call.first_sent_at = min(call.first_sent_at, now)
         endpoint = call.sent_to = self._addresses.translate(call.endpoint)
         call.needs_welcome = endpoint != call.endpoint
+        call.awaits_login = call.login is not None
         messages: list[Outgoing] = []
         if call.needs_welcome:
             messages.append((endpoint, Hello(request_id, VERSION)))
@@ -135,6 +138,10 @@ class NodeCalls:
             self.discard_reply(endpoint, request_id, now)
             return []
         if isinstance(reply, LoginResponse) and call.login:
+            call.awaits_login = False
+            return []
+        is_denial = isinstance(reply, ErrorResponse) and reply.code == ErrorCode.PERMISSION_DENIED
+        if is_denial and call.awaits_login:
             return []
         del self.pending[request_id]
         if isinstance(reply, ErrorResponse):

@@ -276,6 +276,27 @@ def test_a_request_fails_with_the_error_of_its_login(hidden):
     assert client.ask(NAMES[0], "bad") == Failed(ErrorCode.INVALID_CREDENTIALS)
 
 
+@pytest.mark.parametrize(
+    ("answers", "code"),
+    [
+        ([ErrorCode.PERMISSION_DENIED, ErrorCode.NOT_LEADER], ErrorCode.NOT_LEADER),
+        ([ErrorCode.OK, ErrorCode.PERMISSION_DENIED], ErrorCode.PERMISSION_DENIED),
+    ],
+)
+def test_a_denial_counts_only_after_the_login_has_succeeded(answers, code):
+    core = ClerkCore(NAMES, Random(1), 0)
+    login = partial(Login, user="ann", secret=SECRET)
+    core.request("call", NodeRequest[Counters](NAMES[0], CountersRequest, login=login), TIMEOUT_S)
+    messages, _ = core.turn(0)
+    (request_id,) = (each.request_id for _, each in messages if isinstance(each, Login))
+
+    for answer in answers:
+        refusal = ErrorResponse(0, request_id, answer, "")
+        core.on_reply(NAMES[0], refusal if answer else LoginResponse(request_id, "ann", ""), 0)
+
+    assert core.take_completed() == [("call", Failed(code))]
+
+
 # Confirmation
 
 
