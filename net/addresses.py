@@ -39,6 +39,15 @@ def is_local(host: str) -> bool:
     return is_free(0, host)
 
 
+def bound_address(host: str) -> str:
+    """Return the numeric address at which a server for `host` listens, or "" if it is not local."""
+    try:
+        with bind(host, 0) as server:
+            return str(server.getsockname()[0])
+    except (OSError, UnicodeError):
+        return ""
+
+
 def is_free(port: int, host: str = "127.0.0.1") -> bool:
     """Whether a server could listen on this TCP port."""
     try:

@@ -28,11 +28,11 @@ from ...client.target import operator_target
 from ...config import (
     DAMAGED,
     PEER_PORT_OFFSET,
+    Config,
     ConfigError,
     NodeAddress,
     check_ports,
     checked_node,
-    is_ip_address,
     is_loopback,
     join_endpoint,
     member_address,
@@ -42,7 +42,8 @@ from ...config import (
 from ...config.raft import LAG_MAX
 from ...kv.clerk.op.admin import remove_member, set_member, set_outage, set_zone
 from ...messages.meta import OUTAGE_MS
-from ...net.addresses import is_free, is_local
+from ...messages.supervisor import ChildState
+from ...net.addresses import bound_address, is_free, is_local
 from ...platforms.files import make_directory, sync_directory
 from ..files.data_directory import has_running_node, has_supervisor
 from ..files.deletion import check_cluster, is_node_directory
@@ -294,7 +295,8 @@ class MemberChanges:
 
         def has_moved(snapshot: ClusterStatus) -> bool:
             is_back = bool(snapshot.leader) and node.node_id in snapshot.participating
-            return snapshot.addresses[node.node_id] == node and is_back
+            is_listed = snapshot.addresses[node.node_id] == node
+            return is_listed and is_back and not self._awaits_supervisor(node, snapshot)
 
         if self._wait(node, has_moved):
             self._release(node)
@@ -490,6 +492,22 @@ class MemberChanges:
         self._refresh()
         return is_done
 
+    def _awaits_supervisor(self, node: NodeAddress, snapshot: ClusterStatus) -> bool:
+        """Return whether the local supervisor has yet to save a node's move, and to restart it.
+
+        A node that listens on all interfaces already answers at its new address before that.
+        """
+        cluster = self._cluster
+        if not (cluster.runs(node) and has_supervisor(cluster.data)):
+            return False
+        saved = cluster.known_members().nodes(cluster.configured)
+        if node.client not in {each.client for each in saved}:
+            return True
+        process = cluster.reports().get(node.name)
+        if process is None or process.state is ChildState.STOPPING:
+            return True
+        return process.pid not in (None, snapshot.statuses[node.node_id].pid)
+
     def _pending(self, node: NodeAddress) -> ChangeResult:
         message = (
             f"{node.name} will join once it is running and has caught up: see `kvorum member list`"
@@ -649,12 +667,9 @@ class MemberChanges:
         configured = {each.name: each.peer for each in self._cluster.configured}
         if configured.get(node.name) == node.peer:
             return  # the node itself may be listening there, for a leader
-        # Under one of this machine's names, the node may be listening on all interfaces.
-        has_local_name = not is_ip_address(before.host) and is_local(before.host)
-        may_hold_ports = before.host == node.host or has_local_name
-        own = {before.client_port, before.peer_port} if may_hold_ports else set()
-        for port in sorted({node.client_port, node.peer_port} - own):
-            if is_local(node.host) and not is_free(port, node.host):
+        config = self._cluster.config
+        for address, port in sorted(_local_ports(config, node) - _local_ports(config, before)):
+            if not is_free(port, address):
                 raise ConfigError(f"port {port} is in use by another program: choose another")
 
     def _move_aside(self, name: str, destination: Path, expires_at: float) -> None:
@@ -677,6 +692,14 @@ class MemberChanges:
             apply_action(self._cluster, "stop", name)
         if has_running_node(self._cluster.data, name):
             raise ConfigError(f"{name} is running without a supervisor: stop it first")
+
+
+def _local_ports(config: Config, node: NodeAddress) -> set[tuple[str, int]]:
+    """Return the numeric address and the number of each port that a node opens on this machine."""
+    if not (node.client_port and is_local(node.host)):
+        return set()
+    listened = (config.listen_address(node, purpose) for purpose in ("client", "peer"))
+    return {(address, port) for host, port in listened if (address := bound_address(host))}
 
 
 def _unrepaired(node_id: int, regions: RegionMap) -> list[RegionInfo]:
