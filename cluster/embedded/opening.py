@@ -9,7 +9,7 @@ from ...concurrency.threads import check_uwsgi_allows_threads
 from ...config import ConfigError, NodeAddress
 from ...net.keys import ClusterKey, import_key, read_key
 from ...platforms.files import make_directory
-from ..files.data_directory import has_supervisor, is_attached
+from ..files.data_directory import has_supervisor, is_attached, read_record
 from ..handle import ClusterHandle, OperationError
 from . import directory, joining, startup
 from .attachment import Attachment
@@ -95,6 +95,7 @@ def _find_cluster(
             f" {data}`"
         )
     node = directory.node_at(endpoint)
+    startup.check_is_local(node)  # a failed lookup in `is_own_name` would not name the host
     try:
         startup.check_can_listen(node, everywhere=directory.is_own_name(node.host))
     except OpenError:
@@ -123,9 +124,9 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
         )
     key, new = read_key(data), directory.node_at(endpoint, old.node_id, old.name)
     startup.check_installed(data)
-    if has_supervisor(data) and new.client_port == old.client_port:
-        startup.check_is_local(new)  # the node itself may have these ports, until it is stopped
-    else:
+    startup.check_is_local(new)
+    may_have_ports = has_supervisor(data) and new.client_port == old.client_port
+    if not may_have_ports:  # otherwise they are checked once the node has stopped
         startup.check_can_listen(new, everywhere=directory.would_listen_everywhere(data, new))
     if cluster.known_members().updated:
         members = [node.client for node in nodes if node != old]
@@ -144,11 +145,20 @@ def _follow_member_move(cluster: ClusterHandle, node: NodeAddress) -> None:
     has_moved = node.host != cluster.configured[0].host
     if not (has_moved and cluster.runs(node)):
         return
-    if directory.changes_listen_address(data, node):
+    if not directory.changes_listen_address(data, node):
+        directory.update_config(data, node)  # so that a later `open` does not count as a move
+    elif _runs_under_kvorum_up(data):
+        with startup.node_stopped(cluster):  # its supervisor already knows the new address
+            startup.check_can_listen(node, everywhere=directory.would_listen_everywhere(data, node))
+            directory.set_address(data, node)
+    else:
         startup.check_installed(data)
         _stop_and_set_address(cluster, node)
-    else:
-        directory.update_config(data, node)  # so that a later `open` does not count as a move
+
+
+def _runs_under_kvorum_up(data: Path) -> bool:
+    record = read_record(data)
+    return has_supervisor(data) and record is not None and not record.is_daemon
 
 
 def _stop_and_set_address(cluster: ClusterHandle, node: NodeAddress) -> None:

@@ -125,6 +125,29 @@ def restart(cluster: ClusterHandle) -> None:
         raise OpenError(f"the node in {data} did not start: {failure}")
 
 
+@contextmanager
+def node_stopped(cluster: ClusterHandle) -> Iterator[None]:
+    """Have the running supervisor stop the node for the `with` block, and then start it again."""
+    name = cluster.embedded_node
+
+    def has_exited() -> bool:
+        return cluster.request("report")[name].pid is None
+
+    def has_started_or_failed() -> bool:
+        report = cluster.request("report")[name]
+        return report.responds or report.pid is None
+
+    stop_s = cluster.config.supervisor.stop_timeout_ms / 1000 + RELEASE_S
+    try:
+        cluster.request("stop", name)
+        if not wait_until(has_exited, stop_s):
+            raise OpenError(f"the node in {cluster.data} did not stop: see `kvorum logs`")
+        yield
+    finally:
+        cluster.request("start", name)
+        wait_until(has_started_or_failed, START_TIMEOUT_S)
+
+
 def _wait_for_supervisor(cluster: ClusterHandle) -> bool:
     """Return whether a supervisor runs, once it has finished starting or stopping.
 

@@ -1,6 +1,7 @@
 """Where an embedded node listens if its address is a host name. No process is started here."""
 
 import socket
+from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -11,11 +12,12 @@ import kvorum
 from kvorum.cluster.embedded import directory, opening, startup
 from kvorum.cluster.handle import ClusterHandle
 from kvorum.cluster.operations.members import MemberChanges
-from kvorum.config import EMBEDDED_CONFIG
+from kvorum.config import EMBEDDED_CONFIG, is_ip_address
 from kvorum.host import members_file
 from kvorum.host.markers import FIRST_START
 from kvorum.net import addresses
 from kvorum.net.keys import export_key, read_key
+from tests.support.needs import needs_loopback_range
 from tests.support.ports import reserve_base_port
 
 HOSTS = {
@@ -123,13 +125,40 @@ def test_a_move_is_not_refused_because_the_running_node_has_the_port(data, port,
         assert listen_address_after_open(data, f"127.0.0.1:{port}") is None
 
 
-def test_member_move_does_not_mistake_the_node_for_another_program(data, port):
-    changes = Mock(_cluster=startup.load(data))
-    new = directory.node_at(f"127.0.0.1:{port}")
-    with socket.create_server(("127.0.0.1", port)):
-        MemberChanges._check_ports_free(changes, new, before=new._replace(host="h1"))
-        with pytest.raises(kvorum.ConfigError, match="in use by another program"):
-            MemberChanges._check_ports_free(changes, new, before=new._replace(host="127.0.0.2"))
+@needs_loopback_range
+@pytest.mark.parametrize(
+    ("old", "new", "is_own_port"),
+    [
+        ("h1", "127.0.0.2", True),  # it listens on all interfaces
+        ("db.test", "127.0.0.1", True),
+        ("127.0.0.1", "db.test", True),
+        ("db.test", "127.0.0.2", False),
+        ("localhost", "127.0.0.2", False),
+        ("127.0.0.2", "127.0.0.1", False),
+    ],
+)
+def test_member_move_tells_the_node_from_another_program(
+    data, port, monkeypatch, old, new, is_own_port
+):
+    listen_address_after_open(data, f"{old}:{port}")
+    cluster = startup.load(data)
+    monkeypatch.setattr(
+        addresses, "look_up", lambda host: (host if is_ip_address(host) else "127.0.0.1",)
+    )
+    node = directory.node_at(f"{new}:{port}")
+    refusal = pytest.raises(kvorum.ConfigError, match="in use by another program")
+    with socket.create_server(("", port)), nullcontext() if is_own_port else refusal:
+        MemberChanges._check_ports_free(Mock(_cluster=cluster), node, cluster.config.nodes[0])
+
+
+@pytest.mark.parametrize("is_empty", [False, True])
+def test_the_error_for_an_address_that_does_not_resolve_names_it(data, monkeypatch, is_empty):
+    for module in (directory, addresses):
+        monkeypatch.setattr(module, "look_up", Mock(side_effect=socket.gaierror()))
+    key = export_key(read_key(data))
+    path = data.with_name("empty") if is_empty else data
+    with pytest.raises(kvorum.OpenError, match=r"h9\.invalid is not an address of this host"):
+        kvorum.open(path, address="h9.invalid", join="127.0.0.1:1", key=key)
 
 
 def test_a_directory_that_does_not_move_is_left_alone(data, port):
