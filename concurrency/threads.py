@@ -134,9 +134,13 @@ def check_uwsgi_allows_threads() -> None:
         will_fork = uwsgi.worker_id() == 0 and uwsgi.numproc > 1
     if will_fork or not uwsgi.has_threads:
         problem = "is going to fork this process" if will_fork else "runs no threads"
+        # Advising `lazy-apps` needlessly would do harm: uWSGI then calls no `@postfork` function.
+        options = ["`lazy-apps = true`"] if will_fork else []
+        if not uwsgi.has_threads:
+            options.append("`enable-threads = true`")
         raise RuntimeError(
             f"Kvorum cannot start its threads, because uWSGI {problem};"
-            " set `lazy-apps = true` and `enable-threads = true` in uWSGI's configuration"
+            f" set {' and '.join(options)} in uWSGI's configuration"
         )
 
 

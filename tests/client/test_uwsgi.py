@@ -19,7 +19,7 @@ from kvorum.jobs import Queue, Scheduler
 from tests.support.needs import needs_program
 from tests.support.waiting import DEADLINE_S, until
 
-ADVICE = "`lazy-apps = true` and `enable-threads = true`"
+ADVICE = "set `lazy-apps = true` in"
 
 UWSGI = ["uwsgi", "--plugin=python3"]
 """Debian's build needs the plugin. One from pip has it built in, and only prints a warning."""
@@ -70,16 +70,25 @@ def in_master(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("uwsgi", "problem"),
+    ("uwsgi", "message"),
     [
-        pytest.param(fake_uwsgi(master_pid=os.getpid()), "is going to fork", id="master"),
-        pytest.param(fake_uwsgi(processes=2), "is going to fork", id="first of two processes"),
-        pytest.param(fake_uwsgi(worker_id=1, has_threads=False), "runs no", id="no threads"),
+        pytest.param(fake_uwsgi(master_pid=os.getpid()), f"to fork.*{ADVICE}", id="master"),
+        pytest.param(fake_uwsgi(processes=2), f"to fork.*{ADVICE}", id="first of two processes"),
+        pytest.param(
+            fake_uwsgi(worker_id=1, has_threads=False),
+            "runs no threads; set `enable-threads = true` in",
+            id="no threads",
+        ),
+        pytest.param(
+            fake_uwsgi(processes=2, has_threads=False),
+            "set `lazy-apps = true` and `enable-threads = true` in",
+            id="both",
+        ),
     ],
 )
-def test_a_thread_is_refused_with_the_two_options(monkeypatch, uwsgi, problem):
+def test_a_thread_is_refused_with_only_the_options_that_are_needed(monkeypatch, uwsgi, message):
     monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
-    with pytest.raises(RuntimeError, match=f"uWSGI {problem}.*{ADVICE}"):
+    with pytest.raises(RuntimeError, match=message):
         start_thread(lambda: None, "test")
 
 
