@@ -8,6 +8,7 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -87,14 +88,17 @@ class BuildHook(BuildHookInterface):  # type: ignore[type-arg]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Run before the wheel is built."""
+        # `python launcher.py` runs the checkout's code, even if a wheel of it is installed.
+        with suppress(OSError):  # the checkout may be read-only
+            (ROOT / "VERSION").unlink(missing_ok=True)  # another user may have written it
+            (ROOT / "VERSION").write_text(self.metadata.version)
         if version == "editable":
-            file = ROOT / "VERSION"
             self._link()
         else:
             self._directory = TemporaryDirectory()  # it must outlive the build
             file = Path(self._directory.name, "VERSION")
+            file.write_text(self.metadata.version)
             build_data["force_include"][str(file)] = "VERSION"
-        file.write_text(self.metadata.version)
 
     def _link(self) -> None:
         link = ROOT / "build/editable/kvorum"

@@ -75,6 +75,18 @@ def test_the_wheel_contains_exactly_the_product(checkout):
     assert {"kvorum/py.typed", "kvorum/gateways/web/page/index.html"} <= contents
 
 
+def test_the_launcher_reports_the_version_of_the_last_wheel(checkout):
+    (checkout / "VERSION").write_text("0.0.1")
+    version = built_version(checkout)
+    command = [sys.executable, checkout / "launcher.py", "--version"]
+    assert subprocess.check_output(command, text=True).split()[-1] == str(version)
+
+
+def test_a_wheel_builds_although_the_checkouts_version_cannot_be_written(checkout):
+    (checkout / "VERSION").mkdir()  # unlike a read-only directory, this also stops root
+    assert built_version(checkout) == Version("0.1.dev0")
+
+
 def test_init_works_from_the_wheel(checkout, tmp_path):
     build_wheel(checkout)
     with ZipFile(next(checkout.glob("dist/*.whl"))) as wheel:
@@ -98,7 +110,7 @@ def test_earlier_builds_do_not_end_up_in_the_wheel(checkout):
 def test_an_archive_a_clone_an_sdist_and_a_tag_each_have_a_version(checkout, tmp_path):
     assert built_version(checkout) == Version("0.1.dev0")
 
-    (checkout / ".gitignore").write_text("__pycache__/\ndist/\n")
+    shutil.copy(ROOT / ".gitignore", checkout)
     commit_all(checkout)
     first = built_version(checkout)
     git(checkout, "commit", "--allow-empty", "--message=second")
