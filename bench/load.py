@@ -40,6 +40,7 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from .. import AsyncClerk, Clerk, Cluster, KvorumError
 from ..client import Consistency, op
 from ..client.target import resolve_target
+from ..platforms.descriptors import raise_descriptor_limit
 from ..platforms.signals import raise_on_termination, stop_signals, termination_signals
 from .support.measurements import LoadResult, Measurement, Recorder, merge, summarize
 
@@ -99,6 +100,7 @@ def main() -> int:
     """Run the load and print its result; the exit code is 1 if no operation succeeded."""
     arguments = parse_arguments()
     raise_on_termination()
+    raise_descriptor_limit()
     try:
         with _borrowed_cluster(arguments) if arguments.endpoints else Cluster(3) as cluster:
             if cluster:

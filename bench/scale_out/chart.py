@@ -18,7 +18,7 @@ def draw(timings: Sequence[Timing], file: Path) -> None:
     figure = Figure(figsize=(PANEL_INCHES * len(LOADS), PANEL_INCHES), layout="constrained")
     (panels,) = figure.subplots(1, len(LOADS), squeeze=False)
     for axes, load in zip(panels, LOADS, strict=True):
-        axes.set_title(f"{LOADS[load].title}, by number of clients", fontsize=10)
+        axes.set_title(f"{LOADS[load].title}, by concurrent requests", fontsize=10)
         _draw_load(axes, [timing for timing in timings if timing.load == load])
     lines, labels = panels[0].get_legend_handles_labels()
     figure.legend(lines, labels, loc="outside lower center", ncols=2, frameon=False)

@@ -27,7 +27,7 @@ def timings_table(timings: Sequence[Timing]) -> str:
         for timing in timings
         if timing.layout == UNSHARDED
     }
-    header = ["Load", "Clients", "Layout", "Per second", "Ratio", "p50 ms", "p99 ms"]
+    header = ["Load", "Concurrent requests", "Layout", "Per second", "Ratio", "p50 ms", "p99 ms"]
     rows = [[*header, "Node's CPU", "Clients' CPU"]]
     for timing in sorted(timings, key=lambda each: (list(LOADS).index(each.load), each.clients)):
         baseline = baselines.get((timing.load, timing.clients))

@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from ...platforms.descriptors import descriptor_limit, raise_descriptor_limit
 from ...platforms.signals import raise_on_termination
 from ..support.machine import describe_machine, git_commit
 from ..support.measurements import LoadResult
@@ -30,6 +31,9 @@ from .workloads import FRESH_ROWS, FULL, LOADS, QUICK, WRITE_FACTOR, Size, fill_
 OTHER_SYSTEMS = (Etcd, PlainEtcd, EtcdGateway)
 PAGE = RESULTS_DIRECTORY / "versus.md"
 ROWS = [*LOADS, *FRESH_ROWS]
+
+DESCRIPTORS_PER_CONNECTION = 6
+"""A clerk uses about five, because it connects to several nodes while it looks for the leader."""
 
 Systems = dict[str, Callable[[], System]]
 
@@ -48,8 +52,9 @@ def main() -> int:
         arguments.rows = [
             row for row in arguments.rows if row == "idle" or _has_headline(row, "etcd")
         ]
+    loads = _within_descriptor_limit([row for row in arguments.rows if row in LOADS], size)
     try:
-        for rows in _by_value_size([row for row in arguments.rows if row in LOADS]):
+        for rows in _by_value_size(loads):
             _run_loads(rows, systems, size, results, only_summary=arguments.summary)
         _run_fresh_rows(
             [row for row in arguments.rows if row in FRESH_ROWS], systems, size, results
@@ -127,6 +132,23 @@ def _systems(arguments: argparse.Namespace) -> Systems:
     return {
         name: factory for name, factory in systems.items() if name in (arguments.only or systems)
     }
+
+
+def _within_descriptor_limit(rows: list[str], size: Size) -> list[str]:
+    """Raise the limit on open files for all systems, and leave out the rows that need more."""
+    raise_descriptor_limit()
+    limit = descriptor_limit()
+    possible = []
+    for row in rows:
+        needed = DESCRIPTORS_PER_CONNECTION * row_load(row, size).conns
+        if needed <= limit:
+            possible.append(row)
+        else:
+            print(
+                f"skipping {row}: it needs {needed:,} open files, but the limit cannot be raised"
+                f" above {limit:,}; raise the hard limit (`ulimit -Hn`)"
+            )
+    return possible
 
 
 def _by_value_size(rows: list[str]) -> list[list[str]]:

@@ -25,15 +25,17 @@ class Headline(NamedTuple):
 
 
 HEADLINES = (
-    Headline("put-1000", "per_s", "puts/s, 1,000 clients"),
-    Headline("put-64", "per_s", "puts/s, 64 clients"),
-    Headline("put-16", "per_s", "puts/s, 16 clients"),
-    Headline("get-1000", "per_s", "linearizable gets/s, 1,000 clients"),
-    Headline("put-64", "p99_ms", "put p99, 64 clients"),
+    Headline("put-1000", "per_s", "puts/s, 1,000 requests on 100 connections"),
+    Headline("put-1000-conns", "per_s", "puts/s, 1,000 requests on 1,000 connections"),
+    Headline("put-64", "per_s", "puts/s, 64 requests on 64 connections"),
+    Headline("put-16", "per_s", "puts/s, 16 requests on 16 connections"),
+    Headline("get-1000", "per_s", "linearizable gets/s, 1,000 requests on 100 connections"),
+    Headline("get-1000-conns", "per_s", "linearizable gets/s, 1,000 requests on 1,000 connections"),
+    Headline("put-64", "p99_ms", "put p99, 64 requests on 64 connections"),
     Headline("put-1", "p50_ms", "put p50, 1 client"),
     Headline("get-1", "p50_ms", "linearizable get p50, 1 client"),
-    Headline("python-put-64", "per_s", "Python: puts/s, 64 tasks"),
-    Headline("python-get-64", "per_s", "Python: gets/s, 64 tasks"),
+    Headline("python-put-64", "per_s", "Python: puts/s, 64 tasks on 1 connection"),
+    Headline("python-get-64", "per_s", "Python: gets/s, 64 tasks on 1 connection"),
     Headline("python-put-1", "p50_ms", "Python: put p50, 1 task"),
     Headline("python-get-1", "p50_ms", "Python: get p50, 1 task"),
     Headline("put-64-watched", "per_s", "puts/s beside 10,000 idle watches"),
@@ -42,22 +44,22 @@ HEADLINES = (
     Headline("watch-10000", "per_s", "events/s, 10,000 watchers"),
     Headline("prefixes-1000", "per_s", "events/s, 1,000 prefixes"),
     Headline("keepalive-1000", "per_s", "keep-alives/s"),
-    Headline("txn-1000", "per_s", "transactions/s, 1,000 clients"),
+    Headline("txn-1000", "per_s", "transactions/s, 1,000 requests on 100 connections"),
     Headline("keys", "memory_mb", "memory per node, many keys"),
     Headline("gap", "gap_ms", "downtime after leader kill"),
     Headline("keys", "restart_ms", "downtime after killing all nodes"),
     *(
         Headline(row, "per_s", f"etcd API: {title}", system="gateway")
         for row, title in (
-            ("put-1000", "puts/s, 1,000 clients"),
-            ("put-64", "puts/s, 64 clients"),
-            ("get-1000", "linearizable gets/s, 1,000 clients"),
+            ("put-1000", "puts/s, 1,000 requests on 100 connections"),
+            ("put-64", "puts/s, 64 requests on 64 connections"),
+            ("get-1000", "linearizable gets/s, 1,000 requests on 100 connections"),
             ("watch-1", "events/s, 1 watcher"),
             ("watch-100", "events/s, 100 watchers"),
             ("watch-10000", "events/s, 10,000 watchers"),
             ("prefixes-1000", "events/s, 1,000 prefixes"),
             ("keepalive-1000", "keep-alives/s"),
-            ("txn-1000", "transactions/s, 1,000 clients"),
+            ("txn-1000", "transactions/s, 1,000 requests on 100 connections"),
         )
     ),
 )

@@ -32,17 +32,19 @@ QUICK = Size(rounds=1, seconds=2.0, keys=10_000, many_keys=20_000, watch_s=4.0)
 
 
 class Row(NamedTuple):
-    """A steady workload. The fields are those of `Load`."""
+    """A steady workload. The fields other than `conns_max` are those of `Load`."""
 
     op: str
     clients: int
     value_bytes: int = VALUE_BYTES
     idle_watches: int = 0
     is_python: bool = False
+    conns_max: int = CONNS_MAX
 
 
 LOADS = {
     **{f"{op}-{clients}": Row(op, clients) for op in ("put", "get") for clients in CLIENTS},
+    **{f"{op}-1000-conns": Row(op, 1_000, conns_max=1_000) for op in ("put", "get")},
     **{
         f"python-{op}-{tasks}": Row(op, tasks, is_python=True)
         for op in ("put", "get")
@@ -65,9 +67,11 @@ delivered to one client.
 def row_load(row: str, size: Size) -> Load:
     """Return the load generator's parameters for a named workload (a row of the results table)."""
     workload = LOADS[row]
-    conns = 1 if workload.is_python else min(workload.clients, CONNS_MAX)
+    conns = 1 if workload.is_python else min(workload.clients, workload.conns_max)
     seconds = size.seconds * (WRITE_FACTOR if workload.op in ("put", "txn") else 1)
-    return Load(**workload._asdict(), conns=conns, keys=size.keys, seconds=seconds)
+    fields = workload._asdict()
+    del fields["conns_max"]
+    return Load(**fields, conns=conns, keys=size.keys, seconds=seconds)
 
 
 def fill_load(keys: int) -> Load:

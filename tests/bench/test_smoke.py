@@ -1,6 +1,9 @@
 """Runs each benchmark at a tiny size."""
 
+import resource
 import shutil
+import subprocess
+import sys
 
 import pytest
 
@@ -36,13 +39,30 @@ def test_versus_runs_without_other_systems_installed(run, rows, titles):
     assert "There is no summary without etcd results." in output
 
 
+@pytest.mark.parametrize(
+    ("hard_limit", "code", "text"),
+    [(8_192, 0, "| get-1000-conns"), (1_024, 1, "skipping get-1000-conns: it needs 6,000 open")],
+)
+def test_versus_raises_its_limit_on_open_files_or_says_that_it_cannot(hard_limit, code, text):
+    if 0 < resource.getrlimit(resource.RLIMIT_NOFILE)[1] < hard_limit:
+        pytest.skip(f"the hard limit on open files is below {hard_limit}")
+    script = f'ulimit -Sn 1024 && ulimit -Hn {hard_limit} && exec "$@"'
+    command = ["sh", "-c", script, "sh", sys.executable, "-m", "kvorum.bench.versus", "--quick"]
+    command += ["--only=kvorum", "--rows=get-1000-conns", "--seconds=0.3", "--keys=200"]
+
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert done.returncode == code, done.stderr
+    assert text in done.stdout
+
+
 @needs_etcd
 def test_versus_runs_etcd_and_the_gateway(run):
     options = ("--quick", "--rows", "put-64", "--seconds", "0.3", "--keys", "200", "--only", "etcd")
     code, output, errors = run("kvorum.bench.versus", *options, "--only", "gateway")
 
     assert (code, errors) == (0, "")
-    assert "| etcd API: puts/s, 64 clients" in output
+    assert "| etcd API: puts/s, 64 requests" in output
 
 
 @pytest.mark.skipif(bool(install_hint()), reason=install_hint())

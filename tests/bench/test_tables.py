@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.bench.support.measurements import LoadResult
 from kvorum.bench.versus.tables import HEADLINES, results_table, summary_table
-from kvorum.bench.versus.workloads import FRESH_ROWS, LOADS
+from kvorum.bench.versus.workloads import FRESH_ROWS, LOADS, QUICK, row_load
 
 pytestmark = pytest.mark.slow
 
@@ -24,6 +24,12 @@ def cells(table: str) -> list[list[str]]:
 
 def test_every_headline_refers_to_an_existing_row():
     assert {headline.row for headline in HEADLINES} <= {*LOADS, *FRESH_ROWS}
+
+
+@pytest.mark.parametrize("op", ["put", "get"])
+def test_a_thousand_requests_run_in_both_shapes(op):
+    loads = (row_load(row, QUICK) for row in (f"{op}-1000", f"{op}-1000-conns"))
+    assert [(load.clients, load.conns) for load in loads] == [(1_000, 100), (1_000, 1_000)]
 
 
 def test_results_show_medians_and_ratios():
@@ -46,7 +52,7 @@ def test_the_summary_compares_the_metric_of_each_headline():
     ratios = {row[0]: row[3] for row in cells(summary_table(results))[2:]}
 
     assert ratios == {
-        "puts/s, 1,000 clients": "6.10 x",
+        "puts/s, 1,000 requests on 100 connections": "6.10 x",
         "put p50, 1 client": "1.70 x",
         "downtime after leader kill": "0.30 x",
     }
