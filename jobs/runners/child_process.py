@@ -76,7 +76,12 @@ class ChildProcess:
             self._child = _start_child(descriptors, group=self._guardian.pid)
             on_error.pop_all()
         self.channel = Channel(own_end)
-        start_thread(self._read_messages, "kvorum-child")
+        try:
+            start_thread(self._read_messages, "kvorum-child")
+        except RuntimeError as error:
+            self.kill()
+            self._reap()
+            raise ChildProcessError(f"no thread can monitor the child process: {error}") from error
 
     @property
     def is_reaped(self) -> bool:

@@ -246,7 +246,10 @@ class AsyncJobRunner:
         runner_type = AsyncProcessRunner if job.options.processes else AsyncInlineRunner
         runner = runner_type(job.function)
         outcome = Future[Failure | None]()
-        AsyncGroup().spawn(partial(self._call, runner, call, outcome), f"kvorum-job-{job.name}")
+        try:
+            AsyncGroup().spawn(partial(self._call, runner, call, outcome), f"kvorum-job-{job.name}")
+        except RuntimeError as error:  # without an outcome, the claim would be renewed for ever
+            outcome.set_result(Failure.of(error))
         try:
             await self._wait_for(outcome, deadline)
             if outcome.done():

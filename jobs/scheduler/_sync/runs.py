@@ -245,7 +245,10 @@ class JobRunner:
         runner_type = ProcessRunner if job.options.processes else InlineRunner
         runner = runner_type(job.function)
         outcome = Future[Failure | None]()
-        Group().spawn(partial(self._call, runner, call, outcome), f"kvorum-job-{job.name}")
+        try:
+            Group().spawn(partial(self._call, runner, call, outcome), f"kvorum-job-{job.name}")
+        except RuntimeError as error:  # without an outcome, the claim would be renewed for ever
+            outcome.set_result(Failure.of(error))
         try:
             self._wait_for(outcome, deadline)
             if outcome.done():
