@@ -235,7 +235,9 @@ class AsyncQueue(Generic[V]):
         A job is completed when the handler returns, unless it has called `done`, `fail` or
         `requeue` itself. An exception is logged, and fails the attempt. If `job.is_lost` has
         reported a loss, the attempt is lost instead. While the cluster is unavailable, the worker
-        logs warnings and keeps trying.
+        logs warnings and keeps trying. So does a running worker that cannot start a thread or a
+        child process. After any other error of its own, the worker shuts down, and this call raises
+        that error unless `background` is set.
 
         Args:
             handler: A function or a coroutine function. A blocking one runs on another thread,

@@ -7,7 +7,11 @@ waiting and the I/O, and hold one lock whenever they change its state:
   also makes the surveys, so none of them can overtake the response to a claim.
 - A *run loop* for each runner passes one job at a time to the handler.
 - The *send loop* ends the attempts that cannot wait for the next claim.
-- The *timer loop* enforces the time limit and the grace period, and shuts the worker down.
+- The *timer loop* enforces the time limit and the grace period, replaces the runners that it has
+  aborted, and shuts the worker down.
+
+Handlers that hang can use up the process's threads. Once the loops have started, only running a job
+may therefore depend on a new thread.
 """
 
 import asyncio
@@ -34,6 +38,7 @@ from ..runners.calls import (
     Call,
     Failure,
     JobArgument,
+    NoThread,
     UnusableFunction,
     check_not_importing,
 )
@@ -119,6 +124,8 @@ class AsyncWorkerLoops:
         self._lock = threading.Lock()  # only the loops take it, and never the application's code
         self._dispatcher = Dispatcher(claimer.tickets.batch_max, options.time_limit)
         self._running: dict[bytes, _Running] = {}  # what the timer loop needs to abort each job
+        self._error: Exception | None = None  # what has ended a loop, and so stopped the worker
+        self._next_warning_at = -math.inf
         claimer.set_holder(self._held_keys)
 
         # Once the loops have started, only the timer loop changes these.
@@ -129,7 +136,9 @@ class AsyncWorkerLoops:
         self._for_runners = AsyncWakeups()
         self._for_sends = AsyncWakeups()
         self._for_timers = AsyncWakeups()
+        self._for_leaving = AsyncWakeups()
         self._request_loops = AsyncGroup()
+        self._leaving = AsyncGroup()
         self._timers = AsyncGroup()
 
     @property
@@ -145,6 +154,7 @@ class AsyncWorkerLoops:
             self._add_runner(self._new_runner())
         # The timer loop comes before the loops that it ends, in case this method is interrupted.
         self._spawn(self._timers, self._timer_loop, "kvorum-worker")
+        self._spawn(self._leaving, self._send_last_requests, "kvorum-worker")
         self._spawn(self._request_loops, self._claim_loop, "kvorum-worker")
         self._spawn(self._request_loops, self._send_loop, "kvorum-worker")
 
@@ -158,6 +168,8 @@ class AsyncWorkerLoops:
             finally:
                 self.stop_within(0)
                 await self.join(math.inf)
+        if self._error is not None:
+            raise self._error
 
     def stop_within(self, seconds: float) -> None:
         if not self._process.is_current:
@@ -177,11 +189,32 @@ class AsyncWorkerLoops:
         async def run() -> None:
             try:
                 await loop()
-            except BaseException:  # such as a cancellation; the other loops cannot go on alone
-                self.stop_within(0)
+            except BaseException as error:  # such as a cancellation
+                self._on_loop_ended(error)
                 raise
 
         group.spawn(run, name)
+
+    def _on_loop_ended(self, error: BaseException) -> None:
+        """Stop the worker, because the other loops cannot go on alone."""
+        is_expected = isinstance(error, ClerkClosed) or not self.is_running
+        if isinstance(error, Exception) and not is_expected:
+            with self._lock:
+                self._error = self._error or error
+        self.stop_within(0)
+
+    async def _call_all(self, functions: Sequence[Callable[[], Any]]) -> None:
+        """Call functions concurrently. Those that get no thread take turns on the caller's."""
+        group = AsyncGroup()
+        unstarted = []
+        for function in functions:
+            try:
+                self._spawn(group, function, "kvorum-worker")
+            except RuntimeError:
+                unstarted.append(function)
+        for function in unstarted:
+            await function()
+        await group.join(math.inf)
 
     # The claim loop
 
@@ -236,8 +269,8 @@ class AsyncWorkerLoops:
         return AsyncInlineRunner(self.options.handler)
 
     def _add_runner(self, runner: AsyncRunner) -> None:
-        self._runners.add(runner)
         self._spawn(AsyncGroup(), partial(self._run_loop, runner), "kvorum-job")
+        self._runners.add(runner)
 
     async def _run_loop(self, runner: AsyncRunner) -> None:
         """Run jobs until the worker stops, or until the timer loop aborts this runner."""
@@ -255,17 +288,32 @@ class AsyncWorkerLoops:
             with self._lock:
                 self._dispatcher.remove_runner()
             self._for_runners.wake()  # in case this runner was woken for a job
+            # async-only: begin
+            # This runner's job got no thread. If threads are merely scarce, `prepare` would succeed
+            # at once, and the worker would claim and return jobs without a pause.
+            if self.is_running and isinstance(runner, AsyncInlineRunner):
+                await asyncio.sleep(RETRY_S)
+            # async-only: end
 
     async def _prepare(self, runner: AsyncRunner) -> bool:
-        """Give a runner a child process, if it lacks one. Return False if the worker stops."""
+        """Wait until a runner can take a job. Return False if the worker stops."""
         while self.is_running and not runner.is_ready:
             try:
                 await runner.prepare()
-            except (UnusableFunction, OSError) as error:
+            except (UnusableFunction, OSError, RuntimeError) as error:
                 if self.is_running:
-                    self._on_error("run", error)
+                    self._log_cannot_run(error)
                     await asyncio.sleep(RETRY_S)
         return self.is_running
+
+    def _log_cannot_run(self, reason: object) -> None:
+        """Log one warning per `RETRY_S`, however many runners are affected."""
+        now = monotonic()
+        with self._lock:
+            if now < self._next_warning_at:
+                return
+            self._next_warning_at = now + RETRY_S
+        logger.warning("%r cannot run jobs, and will retry: %s", self, reason)
 
     def _start_next(self, runner: AsyncRunner) -> _Running | None:
         # The timer loop need not be woken. It has a tick planned for as long as any job waits.
@@ -290,8 +338,10 @@ class AsyncWorkerLoops:
         with self._lock:
             if not self._dispatcher.on_returned(claim.key, monotonic()):
                 return False
-        if not may_start:
+        if not may_start or isinstance(failure, NoThread):
             self._end(claim, attempt.abort(None))
+            if failure:
+                self._log_cannot_run(failure.summary)
             return True
         change = attempt.conclude(failure)
         if failure is None and attempt.loss_change:
@@ -386,12 +436,12 @@ class AsyncWorkerLoops:
         try:
             while (seconds := await self._tick()) is not None:
                 await self._for_timers.wait(seconds)
-            self._end_request_loops()
-            leaving = AsyncGroup()
-            leaving.spawn(self._leave_queue, "kvorum-worker")
-            deadline = max(self._dispatcher.stop_at, monotonic()) + LEAVE_S
-            if not await leaving.join(deadline):
-                logger.warning("%r has stopped without a response from the cluster", self)
+        except Exception as error:
+            self._on_loop_ended(error)
+            await self._leave_queue()
+            raise
+        else:
+            await self._leave_queue()
         finally:
             self._claimer.close(is_reusable=False)
             if self._process.is_current:
@@ -413,11 +463,16 @@ class AsyncWorkerLoops:
                 self._give_back(running)
         elif overdue:
             await self._enforce_time_limit(overdue)
+        retry_at = self._replace_runners()
         with self._lock:
             may_exit = dispatcher.may_exit(now)
-            tick_at = dispatcher.tick_at
+            tick_at = min(dispatcher.tick_at, retry_at)
             if not has_grace_ended:
                 tick_at = min(tick_at, dispatcher.stop_at)
+            elif self._error is not None:  # the loop that has failed may never end its job
+                give_up_at = dispatcher.stop_at + LEAVE_S
+                may_exit |= now >= give_up_at
+                tick_at = min(tick_at, give_up_at)
             if dispatcher.send_at < math.inf:
                 self._for_sends.wake()
         if dispatcher.is_stopping:
@@ -434,14 +489,21 @@ class AsyncWorkerLoops:
         self._end(claim, change)
 
     async def _enforce_time_limit(self, overdue: list[_Running]) -> None:
-        failing = AsyncGroup()  # each child process may take a moment to report its stack
-        for running in overdue:
-            self._spawn(failing, partial(self._fail_overdue, running), "kvorum-worker")
-        await failing.join(math.inf)
+        # Each child process may take a moment to report its stack.
+        await self._call_all([partial(self._fail_overdue, running) for running in overdue])
         if self.is_running:
             for running in overdue:
                 self._runners.remove(running.runner)
+
+    def _replace_runners(self) -> float:
+        """Start the runners that are missing. Return when to try again."""
+        while len(self._runners) < self.options.concurrency and self.is_running:
+            try:
                 self._add_runner(self._new_runner())
+            except RuntimeError as error:
+                self._log_cannot_run(error)
+                return monotonic() + RETRY_S
+        return math.inf
 
     async def _fail_overdue(self, running: _Running) -> None:
         claim, attempt, runner = running
@@ -458,9 +520,18 @@ class AsyncWorkerLoops:
     def _end_request_loops(self) -> None:
         self._is_shutting_down = True
         self._for_sends.wake()
+        self._for_leaving.wake()
         self._claimer.interrupt()
 
     async def _leave_queue(self) -> None:
+        self._end_request_loops()
+        deadline = max(self._dispatcher.stop_at, monotonic()) + LEAVE_S
+        if not await self._leaving.join(deadline):
+            logger.warning("%r has stopped without a response from the cluster", self)
+
+    async def _send_last_requests(self) -> None:
+        # This starts with the worker, because there may be no thread for it at the shutdown.
+        await self._for_leaving.wait()
         try:
             await self._request_loops.join(math.inf)
             await self._send_remaining()
@@ -489,8 +560,5 @@ class AsyncWorkerLoops:
                 self._on_written(endings, None)
 
     async def _close_runners(self) -> None:
-        closing = AsyncGroup()
-        for runner in self._runners:
-            if isinstance(runner, AsyncProcessRunner):
-                closing.spawn(runner.close, "kvorum-worker")
-        await closing.join(math.inf)
+        with_children = [each for each in self._runners if isinstance(each, AsyncProcessRunner)]
+        await self._call_all([runner.close for runner in with_children])

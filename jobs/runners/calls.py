@@ -110,6 +110,10 @@ class Failure(NamedTuple):
         logger.error(template, attempt, newline + stack)
 
 
+class NoThread(Failure):
+    """The function was not called, because its thread could not be started."""
+
+
 CANCELLED = Failure.of("its task was cancelled")
 
 SAW_LOSS = Failure.of("`is_lost` was true, so its work may be unfinished")

@@ -11,16 +11,19 @@ from functools import partial
 
 from ...concurrency.forks import current_process
 from ...concurrency.tasks import start_task
-from .calls import CANCELLED, Call, Failure
+from .calls import CANCELLED, Call, Failure, NoThread
 from .stacks import Frame, coroutine_stack, thread_stack
 
 
 class AsyncInlineRunner:
-    """Awaits a coroutine function, or runs a blocking function on a thread."""
+    """Awaits a coroutine function, or runs a blocking function on a thread.
 
-    is_ready = True
+    Attributes:
+        is_ready: False after a call has got no thread, until `prepare` succeeds.
+    """
 
     def __init__(self, function: Callable[..., object]) -> None:
+        self.is_ready = True
         self._function = function
         self._is_coroutine = inspect.iscoroutinefunction(function)
         self._process = current_process()
@@ -28,7 +31,11 @@ class AsyncInlineRunner:
         self._thread: threading.Thread | None = None  # of the latest blocking call
 
     async def prepare(self) -> None:
-        """Do nothing, because this runner is always ready."""
+        """Raise RuntimeError if a call has got no thread, and there is still none."""
+        if not self.is_ready:
+            _, future = _call_on_thread(lambda: None)
+            await asyncio.wrap_future(future)
+            self.is_ready = True
 
     async def run(self, call: Call) -> Failure | None:
         # The function gets a task of its own, so that cancelling it does not end the caller's.
@@ -55,11 +62,16 @@ class AsyncInlineRunner:
         """Do nothing, because this runner holds no resources."""
 
     async def _call(self, call: Call) -> Failure | None:
+        function = partial(self._function, *call.arguments)
         try:
             if self._is_coroutine:
-                result = self._function(*call.arguments)
+                result = function()
             else:
-                self._thread, future = _call_on_thread(partial(self._function, *call.arguments))
+                try:
+                    self._thread, future = _call_on_thread(function)
+                except RuntimeError as error:
+                    self.is_ready = False
+                    return NoThread.of(error)
                 result = await asyncio.wrap_future(future)
             if inspect.isawaitable(result):
                 await result
