@@ -3,6 +3,7 @@
 They are a lock file, a control socket and a record of the options that it was started with.
 """
 
+import errno
 import fcntl
 import json
 import os
@@ -132,15 +133,27 @@ def _is_locked(file: Path, kind: int = fcntl.LOCK_SH) -> bool:
 
 
 def write_record(data: Path, record: LauncherRecord) -> None:
-    """Atomically save the options of this `kvorum up` in the data directory."""
+    """Save the options of this `kvorum up`, atomically unless the disk has no room for that."""
     # On a full disk, give up the nodes' reserved space to make room for the record. The nodes must
     # be able to start, because nobody can delete keys while they are down.
     if not free_bytes(data):
         for reserve in data.glob(f"*/log/{RESERVE}"):
             os.truncate(reserve, 0)
+    text = json.dumps(record._asdict(), indent=2) + "\n"
+    path = data / LAUNCHER_RECORD
     temporary = data / f"{LAUNCHER_RECORD}.new"
-    temporary.write_text(json.dumps(record._asdict(), indent=2) + "\n")
-    temporary.replace(data / LAUNCHER_RECORD)
+    try:
+        temporary.write_text(text)
+    except OSError as error:
+        if error.errno != errno.ENOSPC or not path.exists():
+            raise
+        # Another program has taken the reserves' space too, so reuse that of the last record.
+        temporary.unlink(missing_ok=True)
+        with path.open("r+") as file:
+            file.write(text)
+            file.truncate()
+    else:
+        temporary.replace(path)
 
 
 def read_record(data: Path) -> LauncherRecord | None:
