@@ -4,7 +4,7 @@ The logic is in storage/log_writer.py and storage/defragmentation.py.
 """
 
 from ..messages import local_codec
-from ..messages.local import WriteLog
+from ..messages.local import StateFull, WriteLog
 from ..net.sockets import INPROC_LOGWRITER, Context, Socket, local_router
 from ..storage.defragmentation import LogDefragmenter
 from ..storage.disk_watchdog import DiskWatchdog
@@ -62,7 +62,15 @@ class LogWriterActor(Actor):
             send_local(self._socket, [STATE_WRITER, local_codec.encode([response])])
             return
         self._raft = frames[0]
-        self._batch += local_codec.decode(frames[-1])
+        for message in local_codec.decode(frames[-1]):
+            if type(message) is StateFull:
+                self._on_state_full()
+            else:
+                self._batch.append(message)
+
+    def _on_state_full(self) -> None:
+        with self._watchdog:
+            self._writer.on_state_full(has_log_stayed_free=self._defragmenter.has_stayed_free)
 
     def _respond(self, responses: list[LogResponse]) -> None:
         if responses:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from ..host.logging import EventLog
 from ..messages import local_codec
-from ..messages.local import ToServer
+from ..messages.local import StateFull, ToServer
 from ..messages.peer import PeerMessage
 from ..net.keys import ClusterKey
 from ..net.sockets import (
@@ -166,7 +166,10 @@ class RaftActor(Actor):
 
     def _on_kvserver(self, frames: list[bytes]) -> None:
         self._has_kvserver = True
-        self._store.on_local(local_codec.decode(frames[-1]))
+        messages = local_codec.decode(frames[-1])
+        self._store.on_local(messages)
+        if StateFull in map(type, messages):  # the LogWriter owns the disk's reserve
+            send_local(self._log_writer, [local_codec.encode([StateFull()])])
 
     def _on_peers(self, frames: list[bytes]) -> None:
         messages, joining = self._transport.receive(frames, self._store.is_member)

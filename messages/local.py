@@ -7,7 +7,7 @@ Every message that concerns one region has the region's ID as its first field.
                              StateFull
     Raft -> KVServer         Proposed, ProposalRefused, Committed, ReadIndexResponse, RoleChanged,
                              LogStatus, DiskSpace, Slowness, PeerStopped, SnapshotProgress
-    Raft -> LogWriter        WriteLog
+    Raft -> LogWriter        WriteLog, StateFull
     LogWriter -> Raft        LogWritten, DiskSpace
     KVServer -> StateWriter  FlushState, ReadChunk, SnapshotEnded, StageChunk, InstallState,
                              StateRequest, CreateState, CopyState, DeleteState, Defragment,

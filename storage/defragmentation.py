@@ -131,6 +131,7 @@ class FileDefragmenter:
         is_new: Whether the file was created after the node started.
 
     Attributes:
+        has_stayed_free: Whether the file had been mostly free for the delay when it was measured.
         unreturned_bytes: The free space in the file, if the file has stayed mostly free because it
             is too large for an automatic copy, or the disk has no room for one.
     """
@@ -138,6 +139,7 @@ class FileDefragmenter:
     def __init__(
         self, disk: Disk, setup: Setup, margin_bytes: int, *, is_new: bool = False
     ) -> None:
+        self.has_stayed_free = False
         self.unreturned_bytes = 0
         self._disk = disk
         self._setup = setup
@@ -153,7 +155,8 @@ class FileDefragmenter:
             return False  # the file's owner finds the damage, and has it repaired
         now = self._setup.clock()
         is_due = self._schedule.is_due(usage, now)
-        is_stuck = self._schedule.has_stayed_free(now) and (
+        self.has_stayed_free = self._schedule.has_stayed_free(now)
+        is_stuck = self.has_stayed_free and (
             usage.used_bytes > USED_BYTES_MAX or not self._has_room(usage)
         )
         self.unreturned_bytes = usage.file_bytes - usage.used_bytes if is_stuck else 0
@@ -316,6 +319,11 @@ class LogDefragmenter:
         self._file = FileDefragmenter(log.disk, setup, margin_bytes=2 * setup.reserve_bytes)
         self._check_at = 0.0
         self._checked_usage: Usage | None = None
+
+    @property
+    def has_stayed_free(self) -> bool:
+        """Whether the log has been mostly free for the delay of a defragmentation."""
+        return self._file.has_stayed_free
 
     def tick(self) -> None:
         """Defragment the log if that is due."""

@@ -58,8 +58,11 @@ class DiskReserve(Protocol):
         Return False if no space was reserved.
         """
 
-    def refill(self) -> None:
-        """Reserve the emergency disk space again after `release`, if enough space is free."""
+    def release_for_states(self, unused: int, /) -> None:
+        """Give up that space if the disk has hardly any, and the log can do without it."""
+
+    def refill(self, unused: int, /) -> None:
+        """Reserve the emergency disk space again after a release, if enough space is free."""
 
 
 class LogWriter:
@@ -130,12 +133,25 @@ class LogWriter:
             with suppress(OutOfSpace):
                 self._log.delete_compacted()
         if not self._held:
-            reserve.refill()
+            reserve.refill(unused)
             return responses
         held, self._held = self._held, {}
         responses += self.write(list(held.values()))
         self.is_out_of_space = bool(self._held)
         return responses
+
+    def on_state_full(self, *, has_log_stayed_free: bool) -> None:
+        """Handle a report that a region's state refuses writes for lack of disk space.
+
+        A state can use neither the log's free pages nor those of other states, and even a tiny copy
+        needs some free disk space. Without the reserve's, an emptied store could stay full forever.
+
+        Args:
+            has_log_stayed_free: Whether the log has been mostly free for the delay of a
+                defragmentation. If not, it may still need the reserve itself.
+        """
+        if has_log_stayed_free:
+            self._reserve.release_for_states(self._log.unused_bytes())
 
     def _commit(self, writes: list[WriteLog], responses: list[LogResponse]) -> None:
         started = self._clock()

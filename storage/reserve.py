@@ -4,7 +4,7 @@ Entries that were accepted before the disk filled up must still be written, or t
 later writes of the Raft term and vote.
 
 Half of the reserve is simply left free. The other half is a preallocated file, which the node
-truncates if other processes use up the free half.
+truncates if other processes use up the free half, or if its states need room to be defragmented.
 """
 
 import os
@@ -56,9 +56,14 @@ class Reserve:
         """
         return self._free_bytes + unused >= self._size // 4
 
-    def refill(self) -> None:
-        """Recreate the file that reserves disk space for emergencies, if there is room for it."""
-        required = 2 * self._size if self._was_released else self._size
+    def refill(self, unused: int = 0) -> None:
+        """Recreate the file that reserves disk space for emergencies, if there is room for it.
+
+        `unused` is the number of reusable bytes inside the log file. While they can replace the
+        file, it waits for plenty of space, so that it does not take back what the states needed.
+        """
+        can_wait = self._was_released or self._can_log_replace_file(unused)
+        required = 2 * self._size if can_wait else self._size
         if self._file_bytes or self._free_bytes < required:
             return
         # Another process may take the space first.
@@ -75,7 +80,24 @@ class Reserve:
         """Truncate the reserve file to free its space. Return False if it was already empty."""
         if not self._file_bytes:
             return False
-        os.truncate(self._file, 0)
-        self._file_bytes = 0
+        self._truncate()
         self._was_released = True
         return True
+
+    def release_for_states(self, unused: int) -> None:
+        """Free the file's space if the disk has hardly any, and the log can do without it.
+
+        `unused` is the number of reusable bytes inside the log file. Unlike `release`, this is no
+        emergency, so it does not make `has_space` stricter.
+        """
+        if not self._file_bytes or not self._can_log_replace_file(unused):
+            return
+        if free_bytes(self._file.parent) < self._size // 4:
+            self._truncate()
+
+    def _can_log_replace_file(self, unused: int) -> bool:
+        return unused >= self._size // 2
+
+    def _truncate(self) -> None:
+        os.truncate(self._file, 0)
+        self._file_bytes = 0

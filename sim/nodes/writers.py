@@ -151,7 +151,10 @@ class SimulatedReserve:
         """Return False: a simulated full disk has no emergency space left to free."""
         return False
 
-    def refill(self) -> None:
+    def release_for_states(self, _unused: int) -> None:
+        """Do nothing: simulated states are never defragmented."""
+
+    def refill(self, _unused: int) -> None:
         """Do nothing: the fault injector restores the emergency disk space itself."""
 
 

@@ -80,6 +80,56 @@ def test_released_space_does_not_count_as_freed(directory, monkeypatch):
     assert reserve.release()
 
 
+@pytest.mark.parametrize(
+    ("free", "unused", "is_released"),
+    [
+        pytest.param(SIZE // 4 - 1, SIZE // 2, True, id="the log can replace the file"),
+        pytest.param(SIZE // 4, SIZE // 2, False, id="a copy has room"),
+        pytest.param(0, SIZE // 2 - 1, False, id="the log has too few free pages"),
+    ],
+)
+def test_the_states_get_the_file_only_if_they_need_it_and_the_log_does_not(
+    directory, monkeypatch, free, unused, is_released
+):
+    reserve = Reserve(directory / "reserve", SIZE)
+    reserve.refill()
+    monkeypatch.setattr(reserve_module, "free_bytes", lambda _: free)
+
+    reserve.release_for_states(unused)
+
+    assert (directory / "reserve").stat().st_size == (0 if is_released else SIZE // 2)
+
+
+def released_for_states(directory, monkeypatch) -> Reserve:
+    reserve = Reserve(directory / "reserve", SIZE)
+    reserve.refill()
+    monkeypatch.setattr(reserve_module, "free_bytes", lambda _: 0)
+    reserve.release_for_states(SIZE)
+    return reserve
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize(("unused", "required"), [(SIZE // 2, 2 * SIZE), (SIZE // 2 - 1, SIZE)])
+def test_the_file_waits_for_plenty_of_room_while_the_log_can_replace_it(
+    directory, monkeypatch, is_restarted, unused, required
+):
+    reserve = released_for_states(directory, monkeypatch)
+    if is_restarted:
+        reserve = Reserve(directory / "reserve", SIZE)
+
+    for free, size in (required - 1, 0), (required, SIZE // 2):
+        monkeypatch.setattr(reserve_module, "free_bytes", lambda _, free=free: free)
+        reserve.refill(unused)
+        assert (directory / "reserve").stat().st_size == size
+
+
+def test_the_log_keeps_accepting_writes_if_others_take_what_the_states_got(directory, monkeypatch):
+    reserve = released_for_states(directory, monkeypatch)
+
+    assert reserve.has_space(unused=SIZE)
+    assert reserve.has_space_for_deletions(unused=SIZE // 2)
+
+
 def test_the_reserve_file_is_reused_after_a_restart(directory):
     Reserve(directory / "reserve", SIZE).refill()
     before = free_bytes(directory)

@@ -22,7 +22,7 @@ from kvorum.cluster.files.data_directory import has_supervisor
 from kvorum.cluster.handle import LAUNCHER
 from kvorum.jobs import Queue
 from tests.cluster.backup.command import run
-from tests.support.smalldisk import mounted
+from tests.support.smalldisk import fill, mounted
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
@@ -126,6 +126,35 @@ def test_a_full_disk_can_be_emptied(make_cluster, nodes, is_sharded):
         with Clerk(cluster.endpoints(), timeout=30) as clerk:
             clerk.admin.transfer_leadership(cluster.ids[0])
         fill_and_empty(connector(cluster.endpoints(), is_sharded=is_sharded))
+
+
+@pytest.mark.parametrize("is_restarted", [False, True], ids=["running", "restarted"])
+def test_an_emptied_store_accepts_writes_although_no_copy_had_room(make_cluster, is_restarted):
+    cluster = make_cluster(
+        1, start=False, disk_reserve_bytes=RESERVE_BYTES, defragment_delay_ms=3_000, flush_ms=200
+    )
+    with ExitStack() as stack:
+        disk = stack.enter_context(mounted(cluster.data(1), 128 * MIB))
+        stack.callback(cluster.kill)
+        cluster.start()
+        clerk = stack.enter_context(Clerk(cluster.endpoints(), timeout=30))
+        clerk.create_space("work", sharded=True)
+        work = clerk.space("work")
+        for number in range(30):
+            work.put(f"kept/{number}" if number < 3 else f"job/{number}", bytes(MIB))
+        (state,) = disk.glob("regions/*/data.mdb")
+        until(lambda: state.stat().st_size > 30 * MIB)
+        # This leaves enough for the log, but not for a copy of the keys that are kept.
+        fill(disk / "ballast", left_bytes=3 * MIB)
+        until(lambda: not is_accepted(clerk))
+
+        work.delete_prefix("job/")
+        if is_restarted:
+            cluster.restart()
+            clerk = stack.enter_context(Clerk(cluster.endpoints(), timeout=30))
+
+        until(lambda: is_accepted(clerk), what="producers are accepted again")
+        until(lambda: (disk / "log/reserve").stat().st_size == RESERVE_BYTES // 2)
 
 
 @pytest.mark.parametrize("is_sharded", [False, True], ids=["unsharded", "sharded"])
