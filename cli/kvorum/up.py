@@ -20,7 +20,7 @@ from ...cluster.launch.process import supervise
 from ...cluster.launch.supervisor import StartupWaiter
 from ...cluster.status.members import LocalMonitor
 from ...config import ConfigError, seconds
-from ...host.logging import stamp
+from ...host.logging import EventLog, stamp
 from ...host.output import queue_output
 from ...platforms.files import make_directory
 from ..commands import Command
@@ -38,20 +38,16 @@ class EventPrinter:
         self._log_format = log_format
 
     def on_event(self, event: str) -> None:
+        line = f"{stamp()} {event}"
+        if self._log_format == "json":
+            line = json.dumps(
+                {"time": stamp(), "level": "info", "node": "launcher", "event": event}
+            )
         with suppress(OSError):  # a full disk must not stop the nodes
-            print(self._format(event, "info"), flush=True)
+            print(line, flush=True)
 
     def on_view(self, view: ClusterStatus) -> None:
         """Ignore updates of the cluster's status, since this printer shows only events."""
-
-    def describe_dropped(self, lines: int) -> str:
-        """Return the line with which `queue_output` reports that it has dropped lines."""
-        return self._format(f"log lines dropped: {lines}", "warning")
-
-    def _format(self, event: str, level: str) -> str:
-        if self._log_format == "json":
-            return json.dumps({"time": stamp(), "level": level, "node": "launcher", "event": event})
-        return f"{stamp()} {event}"
 
 
 @click.command(
@@ -101,7 +97,8 @@ def up(
         raise click.exceptions.Exit(supervise(cluster, printer, waiter, embedded=wrap))
     is_live = not background and sys.stdout.isatty() and not wants_json()
     if not (background or is_live):
-        queue_output(printer.describe_dropped, includes_stdout=True)
+        log = EventLog("launcher", cluster.config.logging.level, cluster.config.logging.format)
+        queue_output(log.describe_dropped, includes_stdout=True)
     warn_if_config_ignored(cluster)
     addresses = check_ports(cluster)
     # This comes last, because a new key would lock commands out of the cluster that has the ports.
