@@ -40,11 +40,14 @@ from ...config import (
     split_endpoint,
 )
 from ...config.raft import LAG_MAX
+from ...config.settings import HostSettings
+from ...host.members_file import read_members_file
 from ...kv.clerk.op.admin import remove_member, set_member, set_outage, set_zone
 from ...messages.meta import OUTAGE_MS
 from ...messages.supervisor import ChildState
 from ...net.addresses import bound_address, is_free, is_local
 from ...platforms.files import make_directory, sync_directory
+from ..embedded.directory import EVERY_INTERFACE, is_own_name
 from ..files.data_directory import has_running_node, has_supervisor
 from ..files.deletion import check_cluster, is_node_directory
 from ..handle import ClusterHandle, OperationError
@@ -500,7 +503,8 @@ class MemberChanges:
         cluster = self._cluster
         if not (cluster.runs(node) and has_supervisor(cluster.data)):
             return False
-        saved = cluster.known_members().nodes(cluster.configured)
+        # `known_members` has the old address, so it would take the restarted node for a copy.
+        saved = read_members_file(cluster.data).nodes(cluster.configured)
         if node.client not in {each.client for each in saved}:
             return True
         process = cluster.reports().get(node.name)
@@ -667,10 +671,21 @@ class MemberChanges:
         configured = {each.name: each.peer for each in self._cluster.configured}
         if configured.get(node.name) == node.peer:
             return  # the node itself may be listening there, for a leader
-        config = self._cluster.config
+        config = self._config_of(before)
         for address, port in sorted(_local_ports(config, node) - _local_ports(config, before)):
             if not is_free(port, address):
                 raise ConfigError(f"port {port} is in use by another program: choose another")
+
+    def _config_of(self, node: NodeAddress) -> Config:
+        """Return the settings that decide where a node listens.
+
+        An embedded node of another directory has its own, so assume those that `open` writes.
+        """
+        if self._cluster.embedded_node in {"", node.name}:
+            return self._cluster.config
+        listens_everywhere = is_local(node.host) and is_own_name(node.host)
+        listen_address = EVERY_INTERFACE if listens_everywhere else None
+        return Config(host=HostSettings(listen_address=listen_address))
 
     def _move_aside(self, name: str, destination: Path, expires_at: float) -> None:
         if destination.exists():

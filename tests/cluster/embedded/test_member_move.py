@@ -9,6 +9,7 @@ import kvorum
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.embedded import directory, startup
 from kvorum.cluster.operations.processes import shut_down
+from kvorum.host.markers import last_address
 from kvorum.messages.supervisor import ChildState
 from kvorum.net.addresses import is_free
 from tests.cluster.embedded.processes import run, supervisor_pid
@@ -57,6 +58,13 @@ def test_a_move_ends_after_the_restart_and_the_next_open_keeps_kvorum_up(data, p
         db.put("key", "value")
     assert supervisor_pid(data) == supervisor
     assert is_free(port, "127.0.0.1"), "the node no longer listens on all interfaces"
+
+
+def test_a_second_move_does_not_take_the_node_for_a_copy(data, port, monkeypatch):
+    monkeypatch.setattr(last_address, "is_loopback", lambda _: False)  # as on a network
+    for host in ("127.0.0.2", "127.0.0.3"):
+        move = ["member", "move", "node1", f"{host}:{port}", "--data", str(data)]
+        assert launcher.main(move) == 0
 
 
 def test_the_node_starts_again_if_it_cannot_listen_after_a_move(data, port, monkeypatch):

@@ -137,18 +137,22 @@ def test_a_move_is_not_refused_because_the_running_node_has_the_port(data, port,
         ("127.0.0.2", "127.0.0.1", False),
     ],
 )
+@pytest.mark.parametrize("other_host", [None, "h1", "127.0.0.1"])
 def test_member_move_tells_the_node_from_another_program(
-    data, port, monkeypatch, old, new, is_own_port
+    data, port, monkeypatch, old, new, is_own_port, other_host
 ):
-    listen_address_after_open(data, f"{old}:{port}")
-    cluster = startup.load(data)
+    """With `other_host`, the command runs in the directory of another node on this machine."""
+    listen_address_after_open(data, f"{other_host}:{port + 1}" if other_host else f"{old}:{port}")
+    changes = MemberChanges.__new__(MemberChanges)
+    changes._cluster = startup.load(data)
     monkeypatch.setattr(
         addresses, "look_up", lambda host: (host if is_ip_address(host) else "127.0.0.1",)
     )
-    node = directory.node_at(f"{new}:{port}")
+    node_id = 2 if other_host else 1
+    before, node = (directory.node_at(f"{host}:{port}", node_id) for host in (old, new))
     refusal = pytest.raises(kvorum.ConfigError, match="in use by another program")
     with socket.create_server(("", port)), nullcontext() if is_own_port else refusal:
-        MemberChanges._check_ports_free(Mock(_cluster=cluster), node, cluster.config.nodes[0])
+        changes._check_ports_free(node, before)
 
 
 @pytest.mark.parametrize("is_empty", [False, True])
