@@ -10,7 +10,6 @@ import signal
 import subprocess
 import sys
 import termios
-from importlib.metadata import version
 
 import pytest
 
@@ -526,11 +525,11 @@ def test_invalid_config_is_reported_in_one_sentence(sandbox, tmp_path, capsys):
 
 
 @pytest.mark.parametrize("main", [launcher.main, command_line.main])
-def test_both_commands_print_the_installed_version(main, capsys):
+def test_both_commands_print_the_version_of_the_last_build(main, capsys):
     with pytest.raises(SystemExit) as raised:
         sys.exit(main(["--version"]))
     assert raised.value.code == 0
-    assert capsys.readouterr().out == f"kvorum {version('kvorum')}\n"
+    assert capsys.readouterr().out == f"kvorum {(ROOT / 'VERSION').read_text()}\n"
 
 
 def test_unusable_data_directory_is_rejected(sandbox, capsys):
