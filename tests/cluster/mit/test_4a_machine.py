@@ -140,7 +140,13 @@ def test_snapshot_4c(make_cluster):
     cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk, 100)
-        until(lambda: all(status.truncated_index > 90 for status in cluster.statuses().values()))
+
+        def is_truncated() -> bool:
+            # Only a flush truncates the log, and the last one may have found a follower lagging.
+            clerk.put("flush", "", timeout=30)
+            return all(status.truncated_index > 90 for status in cluster.statuses().values())
+
+        until(is_truncated)
         cluster.restart()
         increment(clerk)
     assert_agreed(cluster, b"count", b"+" * 101)
