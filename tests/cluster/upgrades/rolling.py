@@ -40,10 +40,14 @@ async def upgrade(nemesis: Nemesis) -> str:
     first, *others, last = testbed.nodes
     for name in first, *others:
         await replace(nemesis, name, NEW)
-    await assert_refused(testbed, leader=first)
+    await _make_leader(testbed, first)
+    await assert_refused(testbed)
     await replace(nemesis, first, OLD)  # which opens what it wrote as a new leader
+    # Until its last report has expired, the node that was rolled back still counts as upgraded.
+    await assert_refused(testbed)
     await replace(nemesis, last, NEW)
-    await assert_refused(testbed, leader=last)
+    await _make_leader(testbed, last)
+    await assert_refused(testbed)
     await replace(nemesis, first, NEW)
     for space in "", SHARDED_SPACE:
         await until(lambda: can_reverse(testbed.operator.space(space)), "the new command")  # noqa: B023
@@ -64,9 +68,8 @@ async def replace(nemesis: Nemesis, name: str, launcher: str) -> None:
     await nemesis.hold()
 
 
-async def assert_refused(testbed: Testbed, leader: str) -> None:
-    """Give an upgraded leader time to raise the level, which one old node must prevent."""
-    await _make_leader(testbed, leader)
+async def assert_refused(testbed: Testbed) -> None:
+    """Check that an old node keeps the level from rising, for as long as a report is valid."""
     deadline = time.monotonic() + REPORT_TTL_MS / 1000
     while time.monotonic() < deadline:
         for space in "", SHARDED_SPACE:
