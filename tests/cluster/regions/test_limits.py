@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from kvorum import QuotaExceeded, op
+from kvorum import OutcomeUnknown, QuotaExceeded, op
 from kvorum.client import ErrorCode
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, shard, spread_over_shards
 from tests.support.smalldisk import RESERVE_BYTES, SMALL_DISK, fill, mounted
@@ -45,6 +45,10 @@ def test_the_quota_of_a_space_covers_all_of_its_regions(make_space):
         try:
             clerk.put(shard(0) + b"probe", "")
         except QuotaExceeded as error:
+            return error.code
+        except OutcomeUnknown as error:  # the clerk retried, and only the retry was refused
+            if error.code is not ErrorCode.SPACE_QUOTA_EXCEEDED:
+                raise
             return error.code
         return None
 
