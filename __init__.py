@@ -179,7 +179,7 @@ if not TYPE_CHECKING:  # hidden from type checkers, which would then accept any 
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         try:
             module = import_module(_MODULES.get(name, ".client"), __name__)
-        except (AttributeError, ImportError):
+        except AttributeError, ImportError:
             import_module(".platforms", __name__).check_platform()  # a better error on Windows
             raise
         value = getattr(module, name)

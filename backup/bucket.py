@@ -50,7 +50,7 @@ class Bucket:
             self._store = connect()
             with _timeout(PART_TIMEOUT):
                 self._store_for_parts = connect()
-        except (BaseError, ValueError):
+        except BaseError, ValueError:
             raise ConfigError(
                 f"cannot use {self}: check the URL, that the provider's environment variables"
                 " are complete and valid, and that this host has CA certificates"

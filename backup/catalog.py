@@ -44,7 +44,7 @@ class Listed(NamedTuple):
     summary: BackupSummary = BackupSummary((), 0, 0)
     problem: str = ""  # why the summary could not be read
 
-    def is_in_past_of(self, other: "Listed") -> bool:
+    def is_in_past_of(self, other: Listed) -> bool:
         """Return whether the other backup descends from this one."""
         if not self.header.id or self.header.cluster_id != other.header.cluster_id:
             return False

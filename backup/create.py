@@ -288,7 +288,7 @@ def _remember(clerk: Clerk, header: BackupHeader) -> bool | None:
         clerk.call(remember_backup(header.id, header.time_ms))
     except DiskFull:
         return False
-    except (OutcomeUnknown, Overloaded, Unavailable):
+    except OutcomeUnknown, Overloaded, Unavailable:
         return None  # if reads fail too, the next one ends the backup
     return True
 

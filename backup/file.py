@@ -381,7 +381,7 @@ class _FrameReader:
         try:
             spaces, *fields = _decode(self.decompress(frame)[_DIGEST_BYTES:])
             return BackupSummary(tuple(map(_decode_space, spaces)), *fields)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise self.corrupt("the summary is malformed") from None
 
     def read_frame_header(self) -> tuple[int, int, int]:

@@ -36,7 +36,7 @@ class PageReader:
         self._pending = None
         try:
             response = future.result()
-        except (FutureRevision, NoSuchSpace):  # the follower is lagging
+        except FutureRevision, NoSuchSpace:  # the follower is lagging
             response = self._space.call(request._replace(consistency=LINEARIZABLE))
         self.latest_revision, page = response
         return self._paginator.take(page)

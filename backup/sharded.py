@@ -32,7 +32,7 @@ def _split_at(
     split = partial(clerk.admin.split_region, space, key, keep=keep)
     try:
         split(timeout=NOTICE_S)
-    except (OutcomeUnknown, RegionBusy):
+    except OutcomeUnknown, RegionBusy:
         # The clerk does not report this wait, because its polls of the split succeed.
         on_slow_split(space)
         split(timeout=None)  # for as long as it makes progress

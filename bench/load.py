@@ -132,7 +132,7 @@ def _remove_keys(arguments: argparse.Namespace) -> None:
     try:
         with Clerk(target, timeout=arguments.timeout) as clerk:
             clerk.delete_prefix(arguments.prefix)
-    except (KvorumError, KeyboardInterrupt):
+    except KvorumError, KeyboardInterrupt:
         command = f"clerk del --prefix {arguments.prefix.decode()}"
         print(f"kvorum.bench.load: keys may be left: run `{command}`", file=sys.stderr)
 

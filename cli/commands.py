@@ -211,7 +211,7 @@ def run(
         if as_json:
             print_json({"done": False, "message": _hide_passwords(error.format_message())})
         return error.exit_code
-    except (KeyboardInterrupt, click.Abort):
+    except KeyboardInterrupt, click.Abort:
         exit_on_interrupt()  # in case of a second Ctrl-C during shutdown
         return ExitCode.INTERRUPTED
     except BrokenPipeError:  # the reader exited early, as `head` does

@@ -117,7 +117,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     @overload
     def __init__(
-        self: "AsyncClerk[bytes]",
+        self: AsyncClerk[bytes],
         endpoints: Endpoints = None,
         *,
         codec: Literal["bytes"] = "bytes",
@@ -125,7 +125,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: "AsyncClerk[str]",
+        self: AsyncClerk[str],
         endpoints: Endpoints = None,
         *,
         codec: Literal["text"],
@@ -133,7 +133,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: "AsyncClerk[Any]",
+        self: AsyncClerk[Any],
         endpoints: Endpoints = None,
         *,
         codec: Literal["json", "msgpack"],
@@ -141,7 +141,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: "AsyncClerk[V]",
+        self: AsyncClerk[V],
         endpoints: Endpoints = None,
         *,
         codec: Codec[V],
@@ -173,9 +173,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     # Single keys
 
     @overload
-    async def get(self: "AsyncClerk[bytes]", key: Text, **options: Unpack[GetOptions]) -> bytes: ...
+    async def get(self: AsyncClerk[bytes], key: Text, **options: Unpack[GetOptions]) -> bytes: ...
     @overload
-    async def get(self: "AsyncClerk[str]", key: Text, **options: Unpack[GetOptions]) -> str: ...
+    async def get(self: AsyncClerk[str], key: Text, **options: Unpack[GetOptions]) -> str: ...
     @overload
     async def get(self, key: Text, **options: Unpack[GetOptions]) -> V | None: ...
     @overload
@@ -490,11 +490,11 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     @overload
     async def get_many(
-        self: "AsyncClerk[bytes]", keys: Iterable[Text], **options: Unpack[ReadOptions]
+        self: AsyncClerk[bytes], keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[bytes]: ...
     @overload
     async def get_many(
-        self: "AsyncClerk[str]", keys: Iterable[Text], **options: Unpack[ReadOptions]
+        self: AsyncClerk[str], keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[str]: ...
     @overload
     async def get_many(
@@ -1128,14 +1128,14 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     # Derived clerks
 
     @overload
-    def with_codec(self, codec: Literal["bytes"]) -> "AsyncClerk[bytes]": ...
+    def with_codec(self, codec: Literal["bytes"]) -> AsyncClerk[bytes]: ...
     @overload
-    def with_codec(self, codec: Literal["text"]) -> "AsyncClerk[str]": ...
+    def with_codec(self, codec: Literal["text"]) -> AsyncClerk[str]: ...
     @overload
-    def with_codec(self, codec: Literal["json", "msgpack"]) -> "AsyncClerk[Any]": ...
+    def with_codec(self, codec: Literal["json", "msgpack"]) -> AsyncClerk[Any]: ...
     @overload
-    def with_codec(self, codec: Codec[T]) -> "AsyncClerk[T]": ...
-    def with_codec(self, codec: str | Codec[Any]) -> "AsyncClerk[Any]":
+    def with_codec(self, codec: Codec[T]) -> AsyncClerk[T]: ...
+    def with_codec(self, codec: str | Codec[Any]) -> AsyncClerk[Any]:
         """Return a client that encodes values with another codec and shares these connections.
 
         Raises:
@@ -1143,7 +1143,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return self._derive(self._chosen_space, resolve_codec(codec))
 
-    def as_user(self, login: LoginArgument) -> "AsyncClerk[V]":
+    def as_user(self, login: LoginArgument) -> AsyncClerk[V]:
         """Return a client for the same cluster, keyspace and codec, logged in as another user.
 
         The new client opens its own connections and must be closed separately. If `login` is None,
@@ -1207,7 +1207,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             raise BatchFailed(results, errors)
         return results
 
-    def pipeline(self, *, timeout: Duration | None = None) -> "AsyncPipeline":
+    def pipeline(self, *, timeout: Duration | None = None) -> AsyncPipeline:
         """Return a pipeline, which streams any number of requests with backpressure.
 
         `timeout` applies to each request that has no timeout of its own.

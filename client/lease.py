@@ -73,7 +73,7 @@ class RenewalState:
     expires if an exception interrupts the code that would have revoked it.
     """
 
-    def __init__(self, handle: "BaseLease", terms: Terms) -> None:
+    def __init__(self, handle: BaseLease, terms: Terms) -> None:
         self.id = handle.id
         self.ttl = terms.ttl
         self.process = current_process()

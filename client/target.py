@@ -126,7 +126,7 @@ def read_key_file(path: Path) -> KeyFile:
                 "login must be a (user, password) tuple or the path of a key file"
             ) from None
         raise ConfigError(f"cannot read the key file {path}: {error.strerror}") from None
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except ValueError, TypeError, KeyError, RecursionError:
         raise ConfigError(f"{path} is not a user's key file") from None
 
 

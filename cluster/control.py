@@ -72,7 +72,7 @@ class ControlSocket:
             try:
                 sender, body = self._socket.recv_multipart()
                 action, node = msgspec.json.decode(body, type=tuple[str, str])
-            except (ValueError, msgspec.DecodeError):
+            except ValueError, msgspec.DecodeError:
                 continue
             send(self._socket, [sender, encode_response(handle(action, node))])
 

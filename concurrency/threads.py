@@ -167,14 +167,14 @@ def _call_uninterrupted(start: Callable[[], None]) -> None:
         raise errors[0]
 
 
-def new_poll() -> "select.poll":
+def new_poll() -> select.poll:
     """Return a poll object that blocks only the calling thread."""
     create_poll = import_module("gevent.select").poll if is_green() else _native(select, "poll")
     poll: select.poll = create_poll()
     return poll
 
 
-def new_wakeups() -> "queue.SimpleQueue[None]":
+def new_wakeups() -> queue.SimpleQueue[None]:
     """Return a queue that blocks only the calling thread, and that any thread may put into.
 
     A finalizer must do so through `for_finalizer`.
@@ -203,7 +203,7 @@ def for_finalizer(function: Callable[[], None]) -> Callable[[], None]:
     return call_soon
 
 
-def wait_for_wakeup(wakeups: "queue.SimpleQueue[T]", timeout: float | None) -> T | None:
+def wait_for_wakeup(wakeups: queue.SimpleQueue[T], timeout: float | None) -> T | None:
     """Take one item from a queue, or return None after `timeout` seconds."""
     item = None
     # In Python 3.11, `get` can block forever if its timeout passes before it has begun to wait.
@@ -234,7 +234,7 @@ def _freeze_native_threads() -> None:
                     frozen.get(timeout=FREEZE_S)
 
 
-def _freeze(frozen: "queue.SimpleQueue[None] | None" = None) -> None:
+def _freeze(frozen: queue.SimpleQueue[None] | None = None) -> None:
     _native_threads.discard(_native(_thread, "get_ident")())
     if frozen is not None:
         frozen.put(None)

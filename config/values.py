@@ -87,7 +87,7 @@ def seconds(name: str, value: float) -> float:
 def convert(key: str, value: object, annotation: Any) -> Any:  # noqa: ANN401 - any setting
     try:
         return msgspec.convert(value, annotation, dec_hook=_decode_path)
-    except (msgspec.ValidationError, UnicodeError):
+    except msgspec.ValidationError, UnicodeError:
         raise invalid(key, value, _describe(inspect.type_info(annotation))) from None
 
 

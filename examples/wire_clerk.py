@@ -75,7 +75,7 @@ class WireClerk:
                 return response
         return None
 
-    def connect(self, endpoint: str) -> "zmq.Socket[bytes]":
+    def connect(self, endpoint: str) -> zmq.Socket[bytes]:
         socket: zmq.Socket[bytes] = zmq.Context.instance().socket(zmq.DEALER)
         socket.connect(f"tcp://{endpoint}")
         return socket

@@ -49,7 +49,7 @@ class HttpResponse(NamedTuple):
 
     status: int
     content_type: str
-    body: bytes | AsyncGenerator[bytes, None]
+    body: bytes | AsyncGenerator[bytes]
     headers: tuple[tuple[str, str], ...] = ()
 
 
@@ -85,7 +85,7 @@ class HttpServer:
             self._tracker.remove(connection)
             writer.close()
 
-    async def _serve(self, connection: "HttpConnection") -> None:
+    async def _serve(self, connection: HttpConnection) -> None:
         while True:
             try:
                 async with asyncio.timeout(IDLE_S):

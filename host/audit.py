@@ -42,7 +42,7 @@ class AuditLog:
     """
 
     def __init__(
-        self, data: Path, node: str, bytes_max: int, log: EventLog, auditor: "Auditor"
+        self, data: Path, node: str, bytes_max: int, log: EventLog, auditor: Auditor
     ) -> None:
         self._node = node
         self._auditor = auditor
@@ -56,7 +56,7 @@ class AuditLog:
                 content = (data / f"{node}{CHANGES}{age}").read_bytes()
                 self._written_before.update(_ID.findall(content))
 
-    def write(self, records: Iterable["AuditRecord"] = ()) -> None:
+    def write(self, records: Iterable[AuditRecord] = ()) -> None:
         """Write records, after any that an earlier call failed to write.
 
         A failure is only logged, because a node with a full disk must still accept the changes
@@ -73,7 +73,7 @@ class AuditLog:
                 self._log.report_growth("audit_file_unwritable", {"writes": self._failures})
                 self._auditor.on_dropped(file.drop_excess())
 
-    def _add(self, record: "AuditRecord") -> None:
+    def _add(self, record: AuditRecord) -> None:
         try:
             fields = self._fields(record)
             (self._attempts if record.attempts else self._changes).add(fields)
@@ -81,7 +81,7 @@ class AuditLog:
         except Exception as error:  # noqa: BLE001
             self._auditor.on_bug(error)
 
-    def _fields(self, record: "AuditRecord") -> dict[str, object]:
+    def _fields(self, record: AuditRecord) -> dict[str, object]:
         return {
             "time": stamp(record.time_ms),
             "node": self._node,

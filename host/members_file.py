@@ -46,7 +46,7 @@ class KnownMembers(NamedTuple):
         }
         return tuple((remaining | updated).values())
 
-    def merge(self, members: Iterable[ListedMember], nodes: Nodes) -> "KnownMembers":
+    def merge(self, members: Iterable[ListedMember], nodes: Nodes) -> KnownMembers:
         """Return a copy of these membership changes, updated from the cluster's member list.
 
         Args:
@@ -100,7 +100,7 @@ def read_members_file(data: Path) -> KnownMembers:
             f"permission to read {data / FILE} is denied: run this as the user that runs the node,"
             " for example with `sudo -u kvorum`"
         ) from None
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise corrupt from None
     if checksum != _checksum(content):
         raise corrupt

@@ -69,7 +69,7 @@ class User(NamedTuple):
     roles: tuple[bytes, ...]
     etcd_hash: bytes = b""  # the password's bcrypt hash, which only etcd snapshots use
 
-    def with_digests(self, digests: tuple[bytes, ...], etcd_hash: bytes = b"") -> "User":
+    def with_digests(self, digests: tuple[bytes, ...], etcd_hash: bytes = b"") -> User:
         """Replace the secrets. A password's `etcd_hash` lasts exactly as long as the password."""
         kept = self.etcd_hash if digests[:1] == self.digests[:1] else b""
         return self._replace(digests=digests, etcd_hash=etcd_hash or kept)

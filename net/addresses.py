@@ -44,7 +44,7 @@ def bound_address(host: str) -> str:
     try:
         with bind(host, 0) as server:
             return str(server.getsockname()[0])
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ""
 
 
@@ -52,7 +52,7 @@ def is_free(port: int, host: str = "127.0.0.1") -> bool:
     """Whether a server could listen on this TCP port."""
     try:
         bind(host, port).close()
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
     return True
 

@@ -57,7 +57,7 @@ class Stage(IntEnum):
     SWITCHED = 2
 
     @classmethod
-    def of(cls, generation: int) -> "Stage":
+    def of(cls, generation: int) -> Stage:
         return cls(generation % len(cls))
 
 
@@ -99,7 +99,7 @@ class ClusterKey(NamedTuple):
         newest = self.other if self.stage is Stage.INTRODUCED else self.secret
         return hashlib.sha256(b"fingerprint" + newest).hexdigest()[:12]
 
-    def advanced(self) -> "ClusterKey":
+    def advanced(self) -> ClusterKey:
         """Return the key after the next step of a rotation. The first step generates a secret."""
         following = self._replace(generation=self.generation + 1)
         match following.stage:
@@ -110,7 +110,7 @@ class ClusterKey(NamedTuple):
             case Stage.RETIRED:
                 return following._replace(other=b"")
 
-    def may_replace(self, key: "ClusterKey") -> bool:
+    def may_replace(self, key: ClusterKey) -> bool:
         """Return whether this key belongs to the same cluster, and cannot undo a rotation."""
         is_same_step = (self.generation, self.secret) == (key.generation, key.secret)
         return self.cluster == key.cluster and (is_same_step or self.generation > key.generation)

@@ -13,7 +13,7 @@ def libc(name: str, result: type = ctypes.c_int) -> Any:  # noqa: ANN401 - C fun
     """Return a function of the C library, or None if this system does not have it."""
     try:
         function = getattr(ctypes.CDLL(None, use_errno=True), name)
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return None
     function.restype = result
     return function

@@ -65,7 +65,7 @@ def is_journal() -> bool:
         return False
     try:  # a child inherits the variable, even if it writes to a file
         status = os.fstat(sys.stderr.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return stream == f"{status.st_dev}:{status.st_ino}"
 

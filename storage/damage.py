@@ -48,7 +48,7 @@ def check_usable(environment: Path) -> None:
     marker, file = environment / MARKER, environment / "data.mdb"
     try:
         size = file.stat().st_size
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         size = 0
     except PermissionError as error:  # intact data must not be replaced because of its owner
         raise Inaccessible(file, error) from error

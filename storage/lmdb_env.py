@@ -106,7 +106,7 @@ class Disk:
         self._lmdb_syncs_meta_page = environment.flags()["metasync"]
         self._databases: tuple[lmdb._Database, ...] = ()  # the named databases, counted as in use
 
-    def track_databases(self, databases: Iterable["lmdb._Database"]) -> None:
+    def track_databases(self, databases: Iterable[lmdb._Database]) -> None:
         """Register the file's named LMDB databases, so that their pages are counted as in use.
 
         `unused_bytes` would otherwise report those pages as free space.
@@ -142,7 +142,7 @@ class Disk:
         allocated = (self.path / "data.mdb").stat().st_blocks * BLOCK_BYTES
         return max(0, allocated - self.usage().used_bytes)
 
-    def begin_read(self) -> "lmdb.Transaction[bytes]":
+    def begin_read(self) -> lmdb.Transaction[bytes]:
         """Begin a read transaction. A frozen file system blocks only the calling thread.
 
         LMDB registers a reader by writing to its mapped lock file, and py-lmdb holds the GIL
@@ -263,7 +263,7 @@ class Disk:
             self._unmap_at = time.monotonic() + UNMAP_INTERVAL_S
 
     @contextmanager
-    def transaction(self, *, can_redo: bool = False) -> Iterator["lmdb.Transaction[bytes]"]:
+    def transaction(self, *, can_redo: bool = False) -> Iterator[lmdb.Transaction[bytes]]:
         """Run a write transaction that is durable when the block exits.
 
         With `can_redo`, the log's meta page is not synced. A power failure may then undo the
@@ -329,7 +329,7 @@ def _compact(environment: lmdb.Environment) -> Generator[bytes]:
         sending.result()
 
 
-def is_unused(txn: "lmdb.Transaction[bytes]") -> bool:
+def is_unused(txn: lmdb.Transaction[bytes]) -> bool:
     """Return whether an environment has nothing but its identity.
 
     Only then may databases be created. If damage hides one, an empty one must not take its place.

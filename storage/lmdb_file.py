@@ -59,7 +59,7 @@ def new_file_options() -> dict[str, int]:
     """
     try:
         lmdb.version(lib_version=ENGINE)
-    except (TypeError, lmdb.Error):  # it is older than 3.0, or was built with the system's LMDB
+    except TypeError, lmdb.Error:  # it is older than 3.0, or was built with the system's LMDB
         return {}
     return {"lib_version": ENGINE}
 
@@ -86,7 +86,7 @@ class Tree(NamedTuple):
     root: int
 
     @classmethod
-    def decode(cls, data: bytes) -> "Tree":
+    def decode(cls, data: bytes) -> Tree:
         return cls(*_TREE.unpack_from(data))
 
 
@@ -99,7 +99,7 @@ class Meta(NamedTuple):
     root_database: Tree
 
     @classmethod
-    def decode(cls, data: bytes) -> "Meta":
+    def decode(cls, data: bytes) -> Meta:
         _, free_list, root_database, last_page, txn_id = _META.unpack_from(data)
         return cls(txn_id, last_page, Tree.decode(free_list), Tree.decode(root_database))
 

@@ -261,7 +261,7 @@ class LogStore:
     @contextmanager
     def _numbered_transaction(
         self, redo_data: bytes | None = None
-    ) -> Iterator["lmdb.Transaction[bytes]"]:
+    ) -> Iterator[lmdb.Transaction[bytes]]:
         """Run a durable transaction that changes a log. With `redo_data`, it syncs only once."""
         number = self._last_write + 1
         try:
@@ -279,7 +279,7 @@ class LogStore:
 
     def _write(
         self,
-        txn: "lmdb.Transaction[bytes]",
+        txn: lmdb.Transaction[bytes],
         write: LogWrite,
         cached: EntryRange | None,
     ) -> EntryRange:
@@ -310,7 +310,7 @@ class LogStore:
             return self._find_range(txn, region)
         return EntryRange(base_index, first_stored, first_index + len(entries) - 1)
 
-    def _find_range(self, txn: "lmdb.Transaction[bytes]", region: int) -> EntryRange:
+    def _find_range(self, txn: lmdb.Transaction[bytes], region: int) -> EntryRange:
         base_index = _base_index(txn, region)
         cursor = txn.cursor(self._entries)
         prefix = _KEY.pack(region, 0)
@@ -321,7 +321,7 @@ class LogStore:
         _ = cursor.last() if is_end else cursor.prev()
         return EntryRange(base_index, first_index, _index_of(cursor.key()))
 
-    def _append(self, cursor: "lmdb.Cursor[bytes]", write: LogWrite) -> None:
+    def _append(self, cursor: lmdb.Cursor[bytes], write: LogWrite) -> None:
         region, _, _, first_index, entries = write
         is_end = region >= self._last_region  # otherwise another region's entries follow
         self._last_region = max(region, self._last_region)
@@ -350,7 +350,7 @@ def _hard_state_row(region: int, hard_state: HardState) -> tuple[bytes, bytes]:
     return _row(_root_key(b"hard_state", region), _HARD_STATE.pack(*hard_state))
 
 
-def _rewrite_hard_state(txn: "lmdb.Transaction[bytes]", region: int) -> None:
+def _rewrite_hard_state(txn: lmdb.Transaction[bytes], region: int) -> None:
     """Make a write that changes nothing, because LMDB does not commit an empty transaction."""
     key = _root_key(b"hard_state", region)
     value = txn.get(key, b"")
@@ -358,13 +358,13 @@ def _rewrite_hard_state(txn: "lmdb.Transaction[bytes]", region: int) -> None:
     txn.put(key, value)
 
 
-def _put_base(txn: "lmdb.Transaction[bytes]", region: int, base: Snapshot) -> None:
+def _put_base(txn: lmdb.Transaction[bytes], region: int, base: Snapshot) -> None:
     index, term, membership = base
     raw = _BASE.pack(index, term) + encode_membership(membership)
     txn.put(*_row(_root_key(b"base", region), raw))
 
 
-def _base_index(txn: "lmdb.Transaction[bytes]", region: int) -> int:
+def _base_index(txn: lmdb.Transaction[bytes], region: int) -> int:
     key = _root_key(b"base", region)
     value = txn.get(key)
     if value is None:
@@ -380,13 +380,13 @@ def _index_of(key: bytes) -> int:
     return int(index)
 
 
-def _is_only_region(cursor: "lmdb.Cursor[bytes]", region: int) -> bool:
+def _is_only_region(cursor: lmdb.Cursor[bytes], region: int) -> bool:
     prefix = _KEY.pack(region, 0)[:8]
     ends = [cursor.key() for move in (cursor.first, cursor.last) if move()]
     return all(key.startswith(prefix) for key in ends)
 
 
-def _delete_from(cursor: "lmdb.Cursor[bytes]", region: int, first_index: int) -> None:
+def _delete_from(cursor: lmdb.Cursor[bytes], region: int, first_index: int) -> None:
     """Delete all log entries of a region from `first_index` on.
 
     They are all deleted in one transaction, because an overwritten entry must never reappear.
@@ -397,9 +397,7 @@ def _delete_from(cursor: "lmdb.Cursor[bytes]", region: int, first_index: int) ->
         cursor.delete()
 
 
-def _delete_until(
-    cursor: "lmdb.Cursor[bytes]", region: int, last_index: int, deletions: int
-) -> None:
+def _delete_until(cursor: lmdb.Cursor[bytes], region: int, last_index: int, deletions: int) -> None:
     """Delete compacted log entries up to `last_index`, but no more than `deletions` of them.
 
     Compacted entries that stay on disk are harmless, because `load` skips them.
@@ -430,8 +428,8 @@ def _checked_body(key: bytes, value: bytes) -> bytes:
 
 
 def _checked_rows(
-    txn: "lmdb.Transaction[bytes]",
-    database: "lmdb._Database | None",
+    txn: lmdb.Transaction[bytes],
+    database: lmdb._Database | None,
     skipped: Container[bytes] = (),
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield the key and data of every row, and raise an error if any is altered or missing.

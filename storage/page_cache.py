@@ -29,7 +29,7 @@ T = TypeVar("T")
 class Attachable(Protocol):
     """A state whose lookups can go through a `PageCache`."""
 
-    def read_through(self, cache: "PageCache | None", /) -> None:
+    def read_through(self, cache: PageCache | None, /) -> None:
         """Start or stop checking the pages of lookups."""
 
 

@@ -79,7 +79,7 @@ def open_slots(disk: Disk, numbers: Sequence[int]) -> tuple[Slot, Slot]:
     return first, second
 
 
-def read_header(txn: "lmdb.Transaction[bytes]") -> StateHeader:
+def read_header(txn: lmdb.Transaction[bytes]) -> StateHeader:
     """Read the header record, which holds the stored state machine's log position and metadata.
 
     Raises:
@@ -93,12 +93,12 @@ def read_header(txn: "lmdb.Transaction[bytes]") -> StateHeader:
     return StateHeader(slot, bool(installed), *decode_position(body[_FLAGS.size :]))
 
 
-def read_slot(txn: "lmdb.Transaction[bytes]") -> int:
+def read_slot(txn: lmdb.Transaction[bytes]) -> int:
     """Return which of the two database sets (slots) is active, without verifying the header."""
     return (txn.get(_SAVED) or b"\0")[0] & 1
 
 
-def write_header(txn: "lmdb.Transaction[bytes]", saved: StateHeader) -> None:
+def write_header(txn: lmdb.Transaction[bytes], saved: StateHeader) -> None:
     """Store the state machine's log position and metadata.
 
     Call this in the transaction that writes the keys, so that both change atomically.

@@ -329,7 +329,7 @@ class SnapshotWriter:
         if not disk.has_space(margin_bytes):
             raise OutOfSpace(f"{disk.path}: less than {margin_bytes} bytes are free")
 
-    def _put(self, cursor: "lmdb.Cursor[bytes]", rows: Iterator[_Row]) -> None:
+    def _put(self, cursor: lmdb.Cursor[bytes], rows: Iterator[_Row]) -> None:
         while chunk := [(key, value) for _, key, value in islice(rows, _ROWS_MAX)]:
             consumed, added = cursor.putmulti(chunk, append=True)
             if not consumed == added == len(chunk):
@@ -374,7 +374,7 @@ def _decode_chunk(data: bytes, sequence: int, done: bool) -> bytes:  # noqa: FBT
     raise SnapshotCorrupt(f"chunk {sequence} is empty or too large")
 
 
-def _clear(txn: "lmdb.Transaction[bytes]", slot: Slot) -> None:
+def _clear(txn: lmdb.Transaction[bytes], slot: Slot) -> None:
     for database in slot.values():
         txn.drop(database, delete=False)
 

@@ -56,7 +56,7 @@ class LmdbDatabase:
 
     is_cold = False
 
-    def __init__(self, txn: "lmdb.Transaction[bytes]", database: "lmdb._Database") -> None:
+    def __init__(self, txn: lmdb.Transaction[bytes], database: lmdb._Database) -> None:
         self._txn = txn
         self._database = database
         self.get: Callable[[bytes], bytes | None] = partial(txn.get, db=database)
@@ -90,7 +90,7 @@ class LmdbDatabase:
         return [value for value in values if value is not None]
 
 
-def databases_of(txn: "lmdb.Transaction[bytes]", slot: Slot) -> Databases:
+def databases_of(txn: lmdb.Transaction[bytes], slot: Slot) -> Databases:
     """Return a function that maps a database number to that LMDB database, accessed via `txn`.
 
     `slot` maps the numbers to open LMDB database handles.
@@ -380,7 +380,7 @@ class StateStore:
         with suppress(OutOfSpace), self.disk.transaction() as txn:
             txn.put(_FREED, b"")
 
-    def _switch_to(self, newer: "lmdb.Transaction[bytes]") -> None:
+    def _switch_to(self, newer: lmdb.Transaction[bytes]) -> None:
         self._read = newer
         self._saved = read_header(newer)
         self._leaf_pages = self._data_pages = 0
@@ -390,7 +390,7 @@ class StateStore:
         self._databases = self._open_databases(newer, self._saved.slot, self._cache)
 
     def _open_databases(
-        self, txn: "lmdb.Transaction[bytes]", slot: int, cache: PageCache | None
+        self, txn: lmdb.Transaction[bytes], slot: int, cache: PageCache | None
     ) -> Databases:
         databases = databases_of(txn, self.slots[slot])
         if cache is None or not self.disk.has_known_layout or not can_check_pages():

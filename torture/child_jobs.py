@@ -20,7 +20,7 @@ from ..client import KvorumError, OutcomeUnknown, Request
 from ..jobs import AsyncJob, Job
 
 
-def lease_of(job: "Job[str] | AsyncJob[str] | ChildJob") -> int:
+def lease_of(job: Job[str] | AsyncJob[str] | ChildJob) -> int:
     """Return the ID of the lease that holds a job."""
     if isinstance(job, ChildJob):
         return job.lease
@@ -52,7 +52,7 @@ class ChildJob:
         try:
             self._connection.send(function)
             error = self._connection.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             raise OutcomeUnknown("the child process has died") from None
         if error:
             raise error

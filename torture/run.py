@@ -55,7 +55,7 @@ def record_run(
         show(f"Starting {settings.nodes} nodes in {directory}, with seed {settings.seed}")
         try:
             asyncio.run(_run(settings, directory, recorder, show))
-        except (asyncio.CancelledError, KeyboardInterrupt):
+        except asyncio.CancelledError, KeyboardInterrupt:
             problem = INTERRUPTED
         except Exception as error:  # noqa: BLE001 - the history so far may show the cause
             traceback.print_exc(file=log)

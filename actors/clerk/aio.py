@@ -103,7 +103,7 @@ class AsyncTransport:
             self._process = current_process()
             self._lock = threading.Lock()
 
-    def _attach(self, request: AnyRequest) -> "AsyncRunner":
+    def _attach(self, request: AnyRequest) -> AsyncRunner:
         if self.is_closed:
             command = request.command if isinstance(request, Request) else None
             raise self._make_error(Failed(ErrorCode.CLOSED), command, SizeLimits(), "")

@@ -66,7 +66,7 @@ class ObservedCall(PendingCall[T]):
     A real Future takes a lock in each method, and swallows an exception that interrupts a callback.
     """
 
-    def __init__(self, request: Request[T], on_cancel: Callable[["Call"], None]) -> None:
+    def __init__(self, request: Request[T], on_cancel: Callable[[Call], None]) -> None:
         super().__init__(request)
         self._on_cancel = on_cancel
         self._is_cancelled = False

@@ -147,7 +147,7 @@ class Target(NamedTuple):
     name: str = ""  # replaces the program's name in `kvorum top`
     origin: Origin | None = None  # None if the user gave `endpoints`
 
-    def starting_at(self, endpoints: Iterable[str], learned: Origin | None) -> "Target":
+    def starting_at(self, endpoints: Iterable[str], learned: Origin | None) -> Target:
         """Return a target that starts at addresses that were learned from the cluster.
 
         It keeps the user's endpoints, because those addresses may not work from here. `learned` is
@@ -180,7 +180,7 @@ def check_public_key(target: Target, make_error: ErrorFactory) -> None:
 def _is_resolvable(endpoint: str) -> bool:
     try:
         look_up(split_endpoint(endpoint)[0])
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
     return True
 
@@ -515,7 +515,7 @@ class Connections:
                 continue
             try:
                 new = self._open(endpoint, old.server_key)
-            except (zmq.ZMQError, OSError):  # out of descriptors, so the next check tries again
+            except zmq.ZMQError, OSError:  # out of descriptors, so the next check tries again
                 continue
             new.buffered = old.buffered  # requests must not wait for a server that is still down
             connections[endpoint] = new

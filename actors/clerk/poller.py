@@ -289,7 +289,7 @@ class StatusPoller:
             self._is_closed = True
             self._connections.close()
 
-    def _poll_if_due(self, node: "_PolledNode") -> None:
+    def _poll_if_due(self, node: _PolledNode) -> None:
         now = monotonic()
         interval_s = STALE_S if "status" in node.in_flight else self.interval_s
         if now - node.polled_at < interval_s:
@@ -305,7 +305,7 @@ class StatusPoller:
             self._send(node, "counters", HealthRequest)
         self._send(node, "status", StatusRequest)  # last, so that its report includes the others
 
-    def _send(self, node: "_PolledNode", kind: str, build: Callable[[int], ClientRequest]) -> None:
+    def _send(self, node: _PolledNode, kind: str, build: Callable[[int], ClientRequest]) -> None:
         node.in_flight.add(kind)
         request: NodeRequest[Any] = NodeRequest(node.endpoint, build)
         timeout_s = STALE_S if kind in ("read", "bootstrap") else max(SLOW_S_MAX, self.timeout_s)

@@ -146,7 +146,7 @@ class Transport:
             own_actor.join(CLOSE_S)
             logger.flush()  # a forked child may exit without running the exit handlers
 
-    def _current_actor(self, request: AnyRequest) -> "ClerkActor":
+    def _current_actor(self, request: AnyRequest) -> ClerkActor:
         domain = current_domain()
         actor = self._actors.get(domain)
         if actor is None and not self.is_closed:
@@ -267,7 +267,7 @@ class ClerkActor:
         """Run until the actor is stopped, and return the error for the calls that remain."""
         try:
             self._connect()
-        except (OSError, zmq.ZMQError):
+        except OSError, zmq.ZMQError:
             return ErrorCode.NO_DESCRIPTOR
         try:
             while not self._is_stopping:

@@ -343,6 +343,6 @@ class Inbox:
 def _peer_address(frame: zmq.Frame) -> str:
     try:
         address = str(frame.get("Peer-Address")).removeprefix("::ffff:")
-    except (zmq.ZMQError, UnicodeError):  # the connection was reset while it was accepted
+    except zmq.ZMQError, UnicodeError:  # the connection was reset while it was accepted
         return ""
     return "localhost" if address.startswith("localhost") else address  # libzmq appends a PID

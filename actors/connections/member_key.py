@@ -54,7 +54,7 @@ def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey)
     try:
         secret = file.read_bytes()
         public = zmq.curve_public(secret)
-    except (FileNotFoundError, ValueError, zmq.ZMQError):
+    except FileNotFoundError, ValueError, zmq.ZMQError:
         raise StorageUnusable(f"{file} is missing or damaged: {REBUILD_HINT}") from None
     except OSError as error:
         raise Inaccessible(file, error) from None

@@ -74,7 +74,7 @@ class LargeEtcd(PlainEtcd):
     def connect(self, node: NodeAddress) -> Any:  # noqa: ANN401 - either client
         return aetcd.Client(node.host, node.client_port)
 
-    async def put_all(self, client: "aetcd.Client", items: dict[bytes, bytes]) -> None:
+    async def put_all(self, client: aetcd.Client, items: dict[bytes, bytes]) -> None:
         puts = [client.transactions.put(key, value) for key, value in items.items()]
         await client.transaction([], puts, [])
 

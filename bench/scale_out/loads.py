@@ -36,7 +36,7 @@ class Layout(NamedTuple):
     clusters: int = 1  # separate ones, each with an equal share of the clients
 
     @classmethod
-    def parse(cls, text: str) -> "Layout":
+    def parse(cls, text: str) -> Layout:
         """Parse a name such as "9x36" or "3x0x3", or raise `ValueError`."""
         numbers = [int(part) for part in text.split("x")]
         if len(numbers) not in (2, 3):

@@ -25,7 +25,7 @@ def git_commit() -> str:
         return run_command(
             "git", "-C", str(CHECKOUT), "describe", "--always", "--dirty", "--abbrev=12"
         )
-    except (OSError, CalledProcessError):
+    except OSError, CalledProcessError:
         return "(unknown commit)"
 
 

@@ -24,7 +24,7 @@ def undo_hint(session: CliSession, bounds: KeyRange, deleted: int, revision: int
     before = revision - 1
     try:
         retained = session.connection.call(op.count(start=start, end=end, revision=before))
-    except (Compacted, CrossShard):
+    except Compacted, CrossShard:
         return "no revision in the history has all of these keys: see `kvorum backup restore -h`"
     except KvorumError:  # the deletion has succeeded, so the command must not fail
         return ""

@@ -115,7 +115,7 @@ def import_(
     _report_import(outcome, snapshot, warnings)
 
 
-def _live_source(source: str, etcdctl: dict[str, Any]) -> "LiveEtcd | None":
+def _live_source(source: str, etcdctl: dict[str, Any]) -> LiveEtcd | None:
     """Return the etcd member that `source` names, or None if it names a file."""
     from ...gateways.etcd.migration.live import LiveEtcd, Tls  # noqa: PLC0415 - needs the extra
 
@@ -144,7 +144,7 @@ def _login(user: str | None, password: str | None) -> tuple[str, str] | None:
     return name, password
 
 
-def _run(attempt: "Import") -> None:
+def _run(attempt: Import) -> None:
     attempt.begin()
     try:
         attempt.complete()
@@ -152,7 +152,7 @@ def _run(attempt: "Import") -> None:
         raise OperationError(f"{error}; {UNFINISHED}") from None
 
 
-def _changes_since(snapshot: "EtcdSnapshot", live: "LiveEtcd") -> list[str]:
+def _changes_since(snapshot: EtcdSnapshot, live: LiveEtcd) -> list[str]:
     try:
         revision = live.revision()
     except MigrationError as error:
@@ -164,7 +164,7 @@ def _changes_since(snapshot: "EtcdSnapshot", live: "LiveEtcd") -> list[str]:
     return [warning] if revision != snapshot.revision else []
 
 
-def _report_import(outcome: str, snapshot: "EtcdSnapshot", warnings: list[str]) -> None:
+def _report_import(outcome: str, snapshot: EtcdSnapshot, warnings: list[str]) -> None:
     from ...gateways.etcd.migration.users import has_password  # noqa: PLC0415 - needs the extra
 
     counts = {

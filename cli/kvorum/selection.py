@@ -133,6 +133,6 @@ def _node_names(ctx: click.Context, _: click.Parameter, incomplete: str) -> list
     selector = Selector(*(ctx.params.get(name) for name in Selector._fields))
     try:
         nodes = ClusterHandle.select(selector).config.nodes
-    except (ConfigError, OSError):
+    except ConfigError, OSError:
         return []
     return [node.name for node in nodes if node.name.startswith(incomplete)]

@@ -116,7 +116,7 @@ class Clerk(BaseClerk[Transport, V]):
 
     @overload
     def __init__(
-        self: "Clerk[bytes]",
+        self: Clerk[bytes],
         endpoints: Endpoints = None,
         *,
         codec: Literal["bytes"] = "bytes",
@@ -124,7 +124,7 @@ class Clerk(BaseClerk[Transport, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: "Clerk[str]",
+        self: Clerk[str],
         endpoints: Endpoints = None,
         *,
         codec: Literal["text"],
@@ -132,7 +132,7 @@ class Clerk(BaseClerk[Transport, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: "Clerk[Any]",
+        self: Clerk[Any],
         endpoints: Endpoints = None,
         *,
         codec: Literal["json", "msgpack"],
@@ -140,7 +140,7 @@ class Clerk(BaseClerk[Transport, V]):
     ) -> None: ...
     @overload
     def __init__(
-        self: "Clerk[V]",
+        self: Clerk[V],
         endpoints: Endpoints = None,
         *,
         codec: Codec[V],
@@ -172,9 +172,9 @@ class Clerk(BaseClerk[Transport, V]):
     # Single keys
 
     @overload
-    def get(self: "Clerk[bytes]", key: Text, **options: Unpack[GetOptions]) -> bytes: ...
+    def get(self: Clerk[bytes], key: Text, **options: Unpack[GetOptions]) -> bytes: ...
     @overload
-    def get(self: "Clerk[str]", key: Text, **options: Unpack[GetOptions]) -> str: ...
+    def get(self: Clerk[str], key: Text, **options: Unpack[GetOptions]) -> str: ...
     @overload
     def get(self, key: Text, **options: Unpack[GetOptions]) -> V | None: ...
     @overload
@@ -487,11 +487,11 @@ class Clerk(BaseClerk[Transport, V]):
 
     @overload
     def get_many(
-        self: "Clerk[bytes]", keys: Iterable[Text], **options: Unpack[ReadOptions]
+        self: Clerk[bytes], keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[bytes]: ...
     @overload
     def get_many(
-        self: "Clerk[str]", keys: Iterable[Text], **options: Unpack[ReadOptions]
+        self: Clerk[str], keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[str]: ...
     @overload
     def get_many(self, keys: Iterable[Text], **options: Unpack[ReadOptions]) -> list[V | None]: ...
@@ -1118,14 +1118,14 @@ class Clerk(BaseClerk[Transport, V]):
     # Derived clerks
 
     @overload
-    def with_codec(self, codec: Literal["bytes"]) -> "Clerk[bytes]": ...
+    def with_codec(self, codec: Literal["bytes"]) -> Clerk[bytes]: ...
     @overload
-    def with_codec(self, codec: Literal["text"]) -> "Clerk[str]": ...
+    def with_codec(self, codec: Literal["text"]) -> Clerk[str]: ...
     @overload
-    def with_codec(self, codec: Literal["json", "msgpack"]) -> "Clerk[Any]": ...
+    def with_codec(self, codec: Literal["json", "msgpack"]) -> Clerk[Any]: ...
     @overload
-    def with_codec(self, codec: Codec[T]) -> "Clerk[T]": ...
-    def with_codec(self, codec: str | Codec[Any]) -> "Clerk[Any]":
+    def with_codec(self, codec: Codec[T]) -> Clerk[T]: ...
+    def with_codec(self, codec: str | Codec[Any]) -> Clerk[Any]:
         """Return a client that encodes values with another codec and shares these connections.
 
         Raises:
@@ -1133,7 +1133,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._derive(self._chosen_space, resolve_codec(codec))
 
-    def as_user(self, login: LoginArgument) -> "Clerk[V]":
+    def as_user(self, login: LoginArgument) -> Clerk[V]:
         """Return a client for the same cluster, keyspace and codec, logged in as another user.
 
         The new client opens its own connections and must be closed separately. If `login` is None,
@@ -1197,7 +1197,7 @@ class Clerk(BaseClerk[Transport, V]):
             raise BatchFailed(results, errors)
         return results
 
-    def pipeline(self, *, timeout: Duration | None = None) -> "Pipeline":
+    def pipeline(self, *, timeout: Duration | None = None) -> Pipeline:
         """Return a pipeline, which streams any number of requests with backpressure.
 
         `timeout` applies to each request that has no timeout of its own.

@@ -48,7 +48,7 @@ class _Mirror(BaseMirror):
         AsyncGroup().spawn(self._follow, "kvorum-cache")
         return self
 
-    async def successor(self) -> "_Mirror":
+    async def successor(self) -> _Mirror:
         """Start the mirror that replaces this outdated one."""
         if self.is_redirected or self.stop_reason:
             self.stop()

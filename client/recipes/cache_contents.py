@@ -50,7 +50,7 @@ class CacheSnapshot(NamedTuple):
         (_, _, revision), *others = self.positions
         return 0 if others else revision
 
-    def with_events(self, positions: list[Position], events: list[Event]) -> "CacheSnapshot":
+    def with_events(self, positions: list[Position], events: list[Event]) -> CacheSnapshot:
         """Apply the changes that lead up to `positions`."""
         values = dict(self.values) if events else self.values
         for event in events:
@@ -62,7 +62,7 @@ class CacheSnapshot(NamedTuple):
                 values[event.key] = event.value
         return CacheSnapshot(self._advanced(positions), values)
 
-    def with_scan(self, positions: list[Position], scanned: dict[bytes, bytes]) -> "CacheSnapshot":
+    def with_scan(self, positions: list[Position], scanned: dict[bytes, bytes]) -> CacheSnapshot:
         """Replace the keys with those that were read at `positions`."""
 
         def is_newer(key: bytes) -> bool:

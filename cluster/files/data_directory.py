@@ -116,7 +116,7 @@ def is_same_file(path: Path, opened: os.stat_result) -> bool:
     """Whether a file that was opened earlier is still accessible at `path`."""
     try:
         return os.path.samestat(path.stat(), opened)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return False
 
 
@@ -165,7 +165,7 @@ def read_record(data: Path) -> LauncherRecord | None:
     try:
         saved = json.loads((data / LAUNCHER_RECORD).read_text())
         return LauncherRecord(**{key: saved[key] for key in LauncherRecord._fields if key in saved})
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None
 
 

@@ -220,7 +220,7 @@ def _directory_of(status: Status) -> Path | None:
     words = command_line(status.pid)
     try:
         data = Path(words[words.index("--data") + 1])
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
     # The process ID may be that of another machine or container.
     return data if read_cluster_id(data) == status.cluster_id else None

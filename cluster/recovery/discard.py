@@ -63,7 +63,7 @@ class Replayer:
         for index in range(unapplied.start, end):
             try:
                 machine.apply(index, saved.entries[index - first_index])
-            except (CorruptRecord, ReadFailed, StorageUnusable, UnsupportedFeatureLevel):
+            except CorruptRecord, ReadFailed, StorageUnusable, UnsupportedFeatureLevel:
                 raise  # the entry is not to blame
             except Exception as error:
                 failed = FailedEntry.of(region, index, error)

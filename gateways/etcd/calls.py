@@ -70,7 +70,7 @@ Unary = Callable[[Message, Context], Coroutine[Any, Any, Response]]
 The call is cancelled if the client cancels, disconnects or exceeds its deadline.
 """
 
-Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator[Response, None]]
+Stream = Callable[[AsyncIterator[Message], Context], AsyncGenerator[Response]]
 """The handler of a streaming RPC: an async generator that yields responses.
 
 It is paused while the client reads too slowly, and closed when the client disconnects.

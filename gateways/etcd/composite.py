@@ -66,7 +66,7 @@ class Composite(Generic[M]):
     __slots__ = ("field", "head", "message_type", "parts", "size")
 
     def __init__(
-        self, message_type: type[M], head: bytes, field: str = "", parts: Sequence["Part"] = ()
+        self, message_type: type[M], head: bytes, field: str = "", parts: Sequence[Part] = ()
     ) -> None:
         self.message_type, self.head, self.field, self.parts = message_type, head, field, parts
         size = len(head)
@@ -101,7 +101,7 @@ class Composite(Generic[M]):
                 for start in range(0, len(part), PIECE_BYTES):
                     yield part[start : start + PIECE_BYTES]
 
-    def _prefix(self, nested: "Part") -> bytes:
+    def _prefix(self, nested: Part) -> bytes:
         return field_tag(self.message_type, self.field) + VARINTS[len(nested)]
 
 

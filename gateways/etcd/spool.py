@@ -32,7 +32,7 @@ class MemoryChunk:
 
     __slots__ = ("__weakref__", "_data", "_spool")
 
-    def __init__(self, spool: "Spool", data: bytes) -> None:
+    def __init__(self, spool: Spool, data: bytes) -> None:
         self._spool, self._data = spool, data
         spool.memory_bytes += len(data)
 

@@ -86,7 +86,7 @@ class KeyBrowser:
         value_bytes = None if query.get("full") else VALUE_BYTES
         return _item_json(item, value_bytes) | {"revisions": sorted(revisions)}
 
-    def watch(self, query: Query) -> AsyncGenerator[bytes, None]:
+    def watch(self, query: Query) -> AsyncGenerator[bytes]:
         """Stream changes under `prefix` as server-sent events. Ends if the watch fails.
 
         An invalid query raises ValueError at once, while the response can still report it.
@@ -134,7 +134,7 @@ class KeyBrowser:
 
     async def _changes(
         self, space: AsyncClerk, prefix: bytes, *, is_named: bool
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         with suppress(KvorumError):  # the page reconnects
             # The regions of a sharded space have no common revision to start from.
             revision = None if is_named else await self._revision(prefix)

@@ -102,7 +102,7 @@ class LiveCluster:
         """Whether a browser is receiving updates."""
         return bool(self._viewers)
 
-    async def frames(self) -> AsyncGenerator[bytes, None]:
+    async def frames(self) -> AsyncGenerator[bytes]:
         """Stream page updates to one viewer as server-sent events."""
         queue: Queue[bytes | None] = Queue(FRAMES_MAX)
         # Authentication may have been enabled, so a new viewer waits for a new map.

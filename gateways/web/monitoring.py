@@ -71,7 +71,7 @@ class _LeaderProbe:
 async def _leader_answers(clerk: AsyncClerk[bytes], status: Status, endpoint: str) -> bool | None:
     try:
         answer = await clerk.admin.status(endpoint, timeout=TIMEOUT_S)
-    except (InternalError, WrongVersion):  # these are answers too
+    except InternalError, WrongVersion:  # these are answers too
         return True
     except ClerkClosed:  # another scrape has found a new leader
         return None

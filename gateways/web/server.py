@@ -198,7 +198,7 @@ class Page:
             return message(409, report.error)
         return message(200, action.confirmation.format(node))
 
-    async def _region_frames(self, region: int) -> AsyncGenerator[bytes, None]:
+    async def _region_frames(self, region: int) -> AsyncGenerator[bytes]:
         if region not in self._live_regions:
             self._live_regions[region] = self._new_live(region)
         live = self._live_regions[region]

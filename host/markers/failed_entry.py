@@ -22,7 +22,7 @@ class FailedEntry(Struct, frozen=True):
     error: str
 
     @classmethod
-    def of(cls, region: int, index: int, error: Exception) -> "FailedEntry":
+    def of(cls, region: int, index: int, error: Exception) -> FailedEntry:
         description = " ".join(f"{type(error).__name__}: {error}".split()).removesuffix(":")
         return cls(region, index, description[:ERROR_LENGTH_MAX])
 

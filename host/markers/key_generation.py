@@ -31,5 +31,5 @@ def _recorded(data: Path, cluster: str) -> int:
     try:
         recorded_cluster, generation = KEY_GENERATION.read(data).split()
         return int(generation) if recorded_cluster == cluster else 0
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0

@@ -54,5 +54,5 @@ def _read(directory: Path) -> tuple[Addressing, int] | None:
     try:
         fields, inode = json.loads(LAST_ADDRESS.read(directory))
         return Addressing(*fields), inode
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None

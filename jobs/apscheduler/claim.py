@@ -21,7 +21,7 @@ class ClaimedFirings(BaseTrigger):
     For the same reason, an extension continues from the firings that are already `won`.
     """
 
-    def __init__(self, job: Job, now: datetime, won: "ClaimedFirings | None" = None) -> None:
+    def __init__(self, job: Job, now: datetime, won: ClaimedFirings | None = None) -> None:
         self.times: list[datetime] = won.times.copy() if won else []
         self.following: datetime | None = won.following if won else job.next_run_time
         self._description = str(job.trigger)

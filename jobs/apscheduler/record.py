@@ -65,7 +65,7 @@ class Record(msgspec.Struct, frozen=True):
     def state(self) -> dict[str, Any]:
         return dict(pickle.loads(self.job))  # noqa: S301 - see "Security" in docs/guides/applications/apscheduler.md
 
-    def with_job(self, state: dict[str, Any]) -> "Record":
+    def with_job(self, state: dict[str, Any]) -> Record:
         """Return the record of this job state, skipping the firings that have been claimed."""
         trigger, next_run = state["trigger"], state["next_run_time"]
         previous = None
@@ -88,18 +88,18 @@ class Record(msgspec.Struct, frozen=True):
     def with_schedule(self, schedule: str) -> Self:
         return msgspec.structs.replace(self, schedule=schedule)
 
-    def rewound(self, now: datetime) -> "Record":
+    def rewound(self, now: datetime) -> Record:
         """Return the record of a job that continues from `now`, although it has run later."""
         state = self.state()
         record = Record(schedule=self.schedule, reached=self.last_run)
         next_run = state["trigger"].get_next_fire_time(None, now)
         return record.with_job(state | {"next_run_time": next_run})
 
-    def caught_up(self) -> "Record":
+    def caught_up(self) -> Record:
         """Return the record for a clock that is at `reached` again, without the firings so far."""
         return Record(schedule=self.schedule, last_run=self.reached).with_job(self.state())
 
-    def tombstone(self) -> "Record":
+    def tombstone(self) -> Record:
         return Record(last_run=self.last_run, tombstone_s=self.tombstone_s)
 
 

@@ -172,7 +172,7 @@ def _decode_note(value: bytes) -> WorkerNote | None:
     """Return a worker's note if it is valid. Anyone who may add jobs could have written it."""
     try:
         note = json.decode(value, type=WorkerNote)
-    except (DecodeError, UnicodeDecodeError, RecursionError):
+    except DecodeError, UnicodeDecodeError, RecursionError:
         return None
     has_valid_times = note.times and all(0 <= 1000 * each.unix_s < NEVER_MS for each in note.times)
     return note if has_valid_times and len(note.holder) <= HOLDER_CHARACTERS_MAX else None

@@ -47,7 +47,7 @@ def read_schedules(clerk: Clerk, scheduler: bytes) -> list[ScheduleStatus]:
             draft = Draft(name, list(group), now_ms)
             if draft.state.schedule:
                 statuses.append(_status(scheduler, draft, _read_attempts(clerk, store, draft)))
-        except (DecodeError, OverflowError, ValueError):
+        except DecodeError, OverflowError, ValueError:
             continue  # an application's own keys resemble those of a job
     return statuses
 

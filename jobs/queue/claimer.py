@@ -311,7 +311,7 @@ class AsyncClaimer(BaseClaimer):
 
         try:
             return await send(is_full=False)
-        except (DiskFull, TooLarge):
+        except DiskFull, TooLarge:
             return await send(is_full=True)
 
     async def _write_all(self, build: Callable[..., Any], jobs: Sequence[object]) -> list[Any]:

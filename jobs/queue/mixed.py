@@ -25,7 +25,7 @@ from .keys import delay_ms
 class _Finished:
     """The result of a call that has already taken effect. Awaiting it is optional."""
 
-    def __await__(self) -> Generator[None, None, None]:
+    def __await__(self) -> Generator[None]:
         yield from ()
 
 

@@ -406,7 +406,7 @@ class AsyncQueue(Generic[V]):
                 if claimer.may_sleep:
                     deadline.on_waiting()
                     await claimer.sleep(deadline.at)
-            except (OutcomeUnknown, Overloaded, Unavailable):
+            except OutcomeUnknown, Overloaded, Unavailable:
                 if not deadline.may_retry:
                     raise
                 await asyncio.sleep(RETRY_S)

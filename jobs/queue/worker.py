@@ -72,7 +72,7 @@ class AsyncWorker(ProcessLocal):
     Leaving its `async with` block calls `stop`.
     """
 
-    def __init__(self, loops: "AsyncWorkerLoops") -> None:
+    def __init__(self, loops: AsyncWorkerLoops) -> None:
         self._loops = loops
 
     @property

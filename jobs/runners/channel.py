@@ -95,7 +95,7 @@ class Channel:
         try:
             (length,) = _LENGTH.unpack(self._read(_LENGTH.size))
             data = self._read(length)
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             return None
         return pickle.loads(data)  # noqa: S301 - from a process of the same application
 

@@ -39,8 +39,8 @@ class ErrorCopy(NamedTuple):
     arguments: list[object]
     attributes: dict[str, object]
     frames: list[Frame]
-    members: "list[ErrorCopy]"  # of an exception group
-    earlier: "ErrorCopy | None"  # its cause, or else its context
+    members: list[ErrorCopy]  # of an exception group
+    earlier: ErrorCopy | None  # its cause, or else its context
     has_cause: bool
 
     @classmethod

@@ -146,12 +146,12 @@ class ChildProcess:
         return Exited(self._child.wait())
 
 
-def _start_guardian() -> "subprocess.Popen[bytes]":
+def _start_guardian() -> subprocess.Popen[bytes]:
     command = [str(interpreter()), "-I", "-S", guardian.__file__, str(current_process().pid)]
     return subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)  # noqa: S603
 
 
-def _start_child(descriptors: list[int], group: int) -> "subprocess.Popen[bytes]":
+def _start_child(descriptors: list[int], group: int) -> subprocess.Popen[bytes]:
     flags = ["-O"] * sys.flags.optimize + [f"-Xutf8={sys.flags.utf8_mode}"]
     flags += [f"-W{option}" for option in sys.warnoptions]
     arguments = [*map(str, descriptors), *map(str, sys.path)]

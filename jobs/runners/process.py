@@ -97,7 +97,7 @@ class AsyncProcessRunner:
         if child := self._mark_closed():
             await child.stop()
 
-    def _mark_closed(self) -> "_Child | None":
+    def _mark_closed(self) -> _Child | None:
         with self._lock:
             self._is_closed = True
             return self._child

@@ -141,7 +141,7 @@ def _resolve(timezone: str | tzinfo) -> tzinfo:
         timezone = str(timezone)  # a pytz zone gives wrong offsets in date arithmetic
     try:
         return UTC if timezone == "UTC" else ZoneInfo(timezone)
-    except (ZoneInfoNotFoundError, OSError, TypeError, ValueError):
+    except ZoneInfoNotFoundError, OSError, TypeError, ValueError:
         raise ValueError(
             f'unknown time zone {timezone!r}; use a name such as "Europe/Berlin", and install the'
             " tzdata package if this system has no time zone database"

@@ -312,7 +312,7 @@ def _array_outcome(operation: Operation, array: Fields, revision: int) -> Outcom
         revision, fields = fields[0], fields[1:]
     try:
         result = decode_result(operation, fields)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return Failed(ErrorCode.BAD_VERSION)
     if isinstance(result, (ScanResult, CountResult)) and not revision_of(operation):
         revision = result.revision

@@ -593,7 +593,7 @@ class RegionSession:
             if forwarding := self._shared.authenticator.forwarding:  # the connection may be new
                 self._outbox.append((self.endpoint, forwarding.request(self._next_id())))
 
-    _HANDLERS: ClassVar[dict[type, Callable[["RegionSession", str, Any], None]]] = {
+    _HANDLERS: ClassVar[dict[type, Callable[[RegionSession, str, Any], None]]] = {
         Welcome: _on_welcome,
         LoginResponse: _on_login_response,
         SessionOpened: _on_session_opened,

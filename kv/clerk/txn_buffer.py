@@ -48,7 +48,7 @@ class OneKey:
     def __init__(self, value: bytes | None) -> None:
         self.value = value
 
-    def keys(self, _space: bytes | None) -> "OneKey":
+    def keys(self, _space: bytes | None) -> OneKey:
         return self
 
     def get(self, _key: bytes) -> bytes | None:

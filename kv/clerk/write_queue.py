@@ -444,5 +444,5 @@ def _results(executed: Sequence[BatchResult], first: int, last: int) -> list[tup
 def _decoded(operation: Operation, value: object, revision: int) -> Outcome:
     try:
         return new_ok((decode_result(operation, value), revision))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return Unknown(ErrorCode.BAD_VERSION)

@@ -321,7 +321,7 @@ class View(Protocol):
     def keys(self, space: bytes | None) -> KeyReader:
         """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""
 
-    def authorize(self, command: "Command") -> None:
+    def authorize(self, command: Command) -> None:
         """Reject the command unless the user has the permissions that it needs.
 
         For a transaction, both branches are checked, including the one that does not run.

@@ -22,7 +22,7 @@ class Footprint(NamedTuple):
     writes: tuple[KeyRange, ...]
     is_barrier: bool = False  # see `Cut`
 
-    def conflicts_with(self, other: "Footprint") -> bool:
+    def conflicts_with(self, other: Footprint) -> bool:
         """Return whether this request must wait for the earlier request `other`."""
         return (
             (self.is_barrier and bool(other.writes))

@@ -32,7 +32,7 @@ class Put(NamedTuple):
         txn.keys(self.space).put(self.key, self.value)
 
 
-def _is_leased(put: "PutWithOptions") -> bool:
+def _is_leased(put: PutWithOptions) -> bool:
     sets_lease = put.lease != 0 and not put.ttl_ms
     return sets_lease or bool(put.options & KEEP_LEASE)
 

@@ -44,7 +44,7 @@ _Page = tuple[bytes, list[Row], int]
 """The first key of the next page or b"", the rows of this page, and their size in bytes."""
 
 
-def _uses_revisions(scan: "Scan") -> bool:
+def _uses_revisions(scan: Scan) -> bool:
     filters_by_revision = (
         scan.min_create_revision
         or scan.max_create_revision

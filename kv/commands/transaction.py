@@ -195,7 +195,7 @@ class Transaction(NamedTuple):
         result, _ = yield from branch.run(txn, 0)
         return result
 
-    def choose_branch(self, txn: View) -> Sliced["_Branch"]:
+    def choose_branch(self, txn: View) -> Sliced[_Branch]:
         """Evaluate the compares, including those of the nested transactions that will run."""
         succeeded = True
         for compare in self.compares:

@@ -58,7 +58,7 @@ class Job(Struct):
     account: bytes
     client: bytes
     request_id: int
-    run: Callable[["Job"], int]  # returns its steps
+    run: Callable[[Job], int]  # returns its steps
     subject: Any
     size: int = 0  # the memory that it holds
     revision: int | None = None  # if set, it needs only this revision and the acknowledged writes

@@ -36,7 +36,7 @@ class EntryBudget(Struct):
     _by_session: dict[int, int] = field(default_factory=dict)
 
     @classmethod
-    def for_entry(cls, *, is_full: bool) -> "EntryBudget":
+    def for_entry(cls, *, is_full: bool) -> EntryBudget:
         """Return an unused budget."""
         return cls(FULL_SESSION_STEPS_MAX if is_full else SESSION_STEPS_MAX)
 

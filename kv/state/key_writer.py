@@ -98,7 +98,7 @@ class BaseTxn(ReadView, ABC):
     def wall_ms(self) -> int:
         return self.machine.settings.wall_ms
 
-    def keys(self, space: bytes | None) -> "SpaceWriter":
+    def keys(self, space: bytes | None) -> SpaceWriter:
         if space == USERS:
             self.check_users_open()
         return SpaceWriter(self, self._space(space))

@@ -227,7 +227,7 @@ class Sessions:
         return self.clock_ms, (self._evicted_at_ms, tuple(self._displaced_ms.items())), tuple(rows)
 
     @classmethod
-    def load(cls, dump: tuple[Any, ...], idle_ms: int = SESSION_IDLE_MS) -> "Sessions":
+    def load(cls, dump: tuple[Any, ...], idle_ms: int = SESSION_IDLE_MS) -> Sessions:
         """Restore the table from the result of `dump()`."""
         table = cls(idle_ms)
         table.clock_ms, (table._evicted_at_ms, displaced_ms), rows = dump

@@ -42,7 +42,7 @@ class Revisions(Enum):
     INDEX = auto()
 
     @classmethod
-    def of(cls, space: Space) -> "Revisions":
+    def of(cls, space: Space) -> Revisions:
         """Return which revision counter a write to `space` advances.
 
         That is USERS for the internal keyspace that stores users and roles, and KEYS for any other.
@@ -98,7 +98,7 @@ class Catalog(NamedTuple):
         history: int,
         value_bytes_max: int,
         reserved: Collection[int],
-    ) -> "Catalog":
+    ) -> Catalog:
         """Return a copy of this catalog with a new keyspace added.
 
         The keyspace gets a new ID and an unused LMDB database number. `reserved` lists numbers to
@@ -112,11 +112,11 @@ class Catalog(NamedTuple):
         space = Space(name, self.last_space_id + 1, database, revision, history, value_bytes_max)
         return self._replace(spaces={**self.spaces, name: space}, last_space_id=space.id)
 
-    def without_space(self, name: bytes) -> "Catalog":
+    def without_space(self, name: bytes) -> Catalog:
         """Return a copy of the catalog without the named keyspace."""
         return self._replace(spaces={key: s for key, s in self.spaces.items() if key != name})
 
-    def with_member(self, node: int, member: MemberAddress | None) -> "Catalog":
+    def with_member(self, node: int, member: MemberAddress | None) -> Catalog:
         """Return a copy with a member added or updated. None marks the node as removed."""
         others = {other: address for other, address in self.members.items() if other != node}
         active = sum(address is not None for address in others.values())
@@ -126,7 +126,7 @@ class Catalog(NamedTuple):
             raise Rejected(ErrorCode.TOO_LARGE, MEMBERS_MAX)
         return self._replace(members=others | {node: member})
 
-    def with_zone(self, node: int, zone: str) -> "Catalog":
+    def with_zone(self, node: int, zone: str) -> Catalog:
         """Return a copy in which a node has this zone."""
         if not ZONE.fullmatch(zone):
             raise Rejected(ErrorCode.BAD_REQUEST)
@@ -134,12 +134,12 @@ class Catalog(NamedTuple):
             raise Rejected(ErrorCode.TOO_LARGE, NODE_ID_MAX)
         return self._replace(zones={**self.zones, node: zone})
 
-    def without_zone(self, node: int) -> "Catalog":
+    def without_zone(self, node: int) -> Catalog:
         """Return a copy in which a node has no zone."""
         zones = {other: zone for other, zone in self.zones.items() if other != node}
         return self._replace(zones=zones)
 
-    def with_alarm(self, alarm: Alarm, *, active: bool) -> "Catalog":
+    def with_alarm(self, alarm: Alarm, *, active: bool) -> Catalog:
         """Return a copy of the catalog with an alarm raised or disarmed."""
         others = [other for other in self.alarms if other != alarm]
         if active and len(others) >= ALARMS_MAX:

@@ -153,7 +153,7 @@ class ReadView:
             return no_progress
         return result
 
-    def keys(self, space: bytes | None) -> "SpaceReader":
+    def keys(self, space: bytes | None) -> SpaceReader:
         if space not in self._readers:
             self._readers[space] = SpaceReader(self, self._space(space))
         return self._readers[space]

@@ -52,7 +52,7 @@ class SimulatedServer:
         server_id: int,
         disk: SimulatedDisk,
         tick_units: int,
-        on_crash: Callable[["SimulatedServer"], None],
+        on_crash: Callable[[SimulatedServer], None],
     ) -> None:
         self.server_id = server_id
         self.disk = disk

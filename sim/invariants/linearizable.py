@@ -133,7 +133,7 @@ class _Read(NamedTuple):
     origins: tuple[int, ...]
 
     @classmethod
-    def at_index(cls, index: int, operations: Sequence[ObservedOperation]) -> "_Read":
+    def at_index(cls, index: int, operations: Sequence[ObservedOperation]) -> _Read:
         """Build a `_Read` for `operations[index]`, by finding the writes that it may have seen."""
         read = operations[index]
         origins = [

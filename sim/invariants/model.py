@@ -234,7 +234,7 @@ class Model:
         """Restart the TTL of every lease, as a new leader does."""
         self._all_renewed_ms = self.clock_ms
 
-    def at(self, revision: int) -> "Model":
+    def at(self, revision: int) -> Model:
         """Return a read-only model of the store as it was at `revision`."""
         past = Model()
         past.revision, past.history, past.contents = revision, self.history, self.history[revision]
@@ -277,7 +277,7 @@ class Model:
     def wall_ms(self) -> int:
         return self.entry_wall_ms
 
-    def keys(self, space: bytes | None = None) -> "ModelKeys":
+    def keys(self, space: bytes | None = None) -> ModelKeys:
         if (sharded := self.regions.spaces.get(space or b"")) and not sharded.is_dropping:
             raise Rejected(ErrorCode.SHARDED)
         if (space or b"") not in self.spaces:

@@ -89,7 +89,7 @@ class ShardInvariants(GroupInvariants):
             safety depends on their not losing their state.
     """
 
-    def __init__(self, system: "CatalogInvariants", record: RegionRecord) -> None:
+    def __init__(self, system: CatalogInvariants, record: RegionRecord) -> None:
         super().__init__(system.timeline.stats, Snapshot(1, 1, Membership(record.initial_peers)))
         self.record = record
         self.model: Model | None = None

@@ -28,7 +28,7 @@ class BootstrappingNode(Process):
     """A node's process from startup until it has finished bootstrapping and starts Raft."""
 
     def __init__(
-        self, roster: "Roster", number: int, disk: NodeDisk, on_exit: Callable[[int], None]
+        self, roster: Roster, number: int, disk: NodeDisk, on_exit: Callable[[int], None]
     ) -> None:
         super().__init__(roster.timeline, number, self._end)
         self._roster = roster

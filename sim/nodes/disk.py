@@ -91,7 +91,7 @@ class NodeDisk:
         self._before_restore = 0, 0  # a leader may shorten the log later, which loses no data
         return False
 
-    def restore(self, backup: "NodeDisk") -> None:
+    def restore(self, backup: NodeDisk) -> None:
         """Replace this disk's Raft logs and key-value data with those of an older copy."""
         log = self.logs[SYSTEM_REGION]
         self._before_restore = log.hard_state.current_term, log.last_index

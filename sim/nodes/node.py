@@ -85,7 +85,7 @@ class SimulatedNode(Process):
         disk: NodeDisk,
         tick_units: int,
         feature_level: int,
-        on_crash: Callable[["SimulatedNode"], None],
+        on_crash: Callable[[SimulatedNode], None],
     ) -> None:
         super().__init__(env.timeline, number, lambda: self._end(on_crash))
         self.disk = disk
@@ -207,7 +207,7 @@ class SimulatedNode(Process):
         self.disk.mark_for_reset()
         self.crash()
 
-    def _end(self, on_crash: Callable[["SimulatedNode"], None]) -> None:
+    def _end(self, on_crash: Callable[[SimulatedNode], None]) -> None:
         self._log_writer.crash()
         self._state_writer.crash()
         on_crash(self)

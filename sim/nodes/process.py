@@ -31,7 +31,7 @@ class Process:
         """Whether the process is alive and not paused."""
         return self.is_alive and not self.is_paused
 
-    def add_actor(self, actor: "SimulatedActor") -> None:
+    def add_actor(self, actor: SimulatedActor) -> None:
         """Register an actor (a simulated thread), to wake it when a process pause ends."""
         self._actors.append(actor)
 

@@ -85,7 +85,7 @@ class NodePlan(NamedTuple):
     def nodes_in_zone_of(self, number: int) -> list[int]:
         return [node for node, zone in self.zones.items() if zone == self.zones[number]]
 
-    def without_faults(self) -> "NodePlan":
+    def without_faults(self) -> NodePlan:
         """Return a copy of these settings with faults disabled and a long client timeout."""
         return self._replace(
             corrupt_envelope=0.0,

@@ -53,7 +53,7 @@ class Segment(msgspec.Struct):
     size: int = 0  # of the stored values
     digest: int = 0  # the sum of their checksums
 
-    def plus(self, values: Sequence[bytes], sign: int = 1) -> "Segment":
+    def plus(self, values: Sequence[bytes], sign: int = 1) -> Segment:
         """Return a copy with these stored values added, or removed if `sign` is -1."""
         packed = b"".join(map(_checksum_of, values))
         if len(packed) != _CRC.size * len(values):

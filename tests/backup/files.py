@@ -21,7 +21,7 @@ class Cluster:
         self.cluster_id = cluster_id
         self.remembered = remembered
 
-    def copy(self) -> "Cluster":
+    def copy(self) -> Cluster:
         return Cluster(self.cluster_id, self.remembered)
 
     def cut(self, time: str = "2020-01-01") -> BackupHeader:

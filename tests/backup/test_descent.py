@@ -71,7 +71,7 @@ class Node(Cluster):
     cuts: tuple[datetime, ...] = ()
 
     @classmethod
-    def restored_from(cls, saved: Saved) -> "Node":
+    def restored_from(cls, saved: Saved) -> Node:
         node = cls("aa", saved.header.restored_list)
         node.writes = saved.writes
         node.cuts = saved.cuts

@@ -50,7 +50,7 @@ RAFT_TICK_US = 1_000 * CONFIG.raft.tick_ms
 WAIT_US_MAX = 300_000_000
 
 Action = Callable[[], object]
-Task = Generator[Request[Any], Any, None]
+Task = Generator[Request[Any], Any]
 """An application's thread: it yields requests, and is sent their results."""
 
 
@@ -92,7 +92,7 @@ class World:
         end_s = self.now_s() + seconds
         self.run_until(lambda: self.now_s() >= end_s)
 
-    def run_on(self, its_core: "Core", turn: Action) -> None:
+    def run_on(self, its_core: Core, turn: Action) -> None:
         """Run a thread's turn, and charge its work to a core."""
         self._running = its_core
         previous = sys.gettrace()
@@ -112,7 +112,7 @@ class World:
         self._running.syncs += syncs
         self.now_us += syncs * SYNC_US
 
-    def send(self, target: "Thread", handle: Callable[..., object], *arguments: object) -> None:
+    def send(self, target: Thread, handle: Callable[..., object], *arguments: object) -> None:
         """Send a message, for which the `target` thread will call `handle(*arguments)`."""
         self.now_us += MESSAGE_US
         delay_us = 0
@@ -141,7 +141,7 @@ class Core:
         self.syncs = 0
         self.busy_us = 0
 
-    def wake(self, thread: "Thread") -> None:
+    def wake(self, thread: Thread) -> None:
         if thread not in self._ready:
             self._ready.append(thread)
         if not self._is_busy:

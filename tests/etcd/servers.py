@@ -52,6 +52,6 @@ def is_up(endpoint: str) -> bool:
     try:
         with closing(EtcdConnection(endpoint)) as connection:
             response = connection.unary("KV/Range", pb.RangeRequest(key=b"ready?"))
-    except (OSError, AssertionError):  # the connection was refused or closed
+    except OSError, AssertionError:  # the connection was refused or closed
         return False
     return isinstance(response, pb.RangeResponse) or response == USER_EMPTY

@@ -74,7 +74,7 @@ def test_requests_are_served_in_order_until_one_is_rejected(sent: bytes, expecte
 async def test_a_streaming_body_is_closed_when_the_client_disconnects(pipelined):
     ended = asyncio.Event()
 
-    async def chunks() -> AsyncGenerator[bytes, None]:
+    async def chunks() -> AsyncGenerator[bytes]:
         try:
             yield b"first"
             await asyncio.Event().wait()

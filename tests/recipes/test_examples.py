@@ -31,7 +31,7 @@ def start(cluster: Cluster, clerk) -> Iterator[Start]:
     environment = {**os.environ, "KVORUM_ENDPOINTS": ",".join(cluster.endpoints)}
     with ExitStack() as running:
 
-        def start(*arguments: object, pass_fds: tuple[int, ...] = ()) -> "subprocess.Popen[str]":
+        def start(*arguments: object, pass_fds: tuple[int, ...] = ()) -> subprocess.Popen[str]:
             process = subprocess.Popen(
                 [sys.executable, *map(str, arguments)],
                 cwd=ROOT / "examples",

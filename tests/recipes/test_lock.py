@@ -103,7 +103,7 @@ def test_no_increment_is_lost_while_holders_and_the_leader_fail(cluster, clerk, 
 async def test_waiters_are_woken_one_at_a_time_in_order_of_arrival(cluster):
     order: list[int] = []
 
-    async def use(waiter: "CountingClerk", number: int, release: asyncio.Event) -> None:
+    async def use(waiter: CountingClerk, number: int, release: asyncio.Event) -> None:
         async with waiter.lock("order"):
             order.append(number)
             await release.wait()

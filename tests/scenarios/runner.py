@@ -25,7 +25,7 @@ def replay(transcript: str) -> str:
     return "\n\n".join("\n".join(_replay_block(runner, block)) for block in blocks) + "\n"
 
 
-def _replay_block(runner: "Runner", block: list[str]) -> list[str]:
+def _replay_block(runner: Runner, block: list[str]) -> list[str]:
     script = list(takewhile(lambda line: line != SEPARATOR, block))
     commands = [line for line in script if not line.startswith("#")]
     if not commands:

@@ -144,7 +144,7 @@ class Server:
         for _ in range(ticks):
             self.call(core.tick)
 
-    def lead(self) -> "Server":
+    def lead(self) -> Server:
         """Win an election unanimously, and clear the record of sent messages."""
         while self.raft.config.lease_reads and self.raft.clock < self.raft.no_vote_before:
             self.tick()  # another leader might hold a lease
@@ -157,14 +157,14 @@ class Server:
         self.sent_messages.clear()
         return self
 
-    def acked_by(self, *followers: int, index: int = 0) -> "Server":
+    def acked_by(self, *followers: int, index: int = 0) -> Server:
         """Deliver acks from `followers` up to `index`, which defaults to the whole log."""
         for follower in followers:
             match_index = index or self.raft.log.last_index
             self.receive(AppendEntriesReply, follower, success=True, match_index=match_index)
         return self
 
-    def confirmed_by(self, *followers: int, read_round: int = 0) -> "Server":
+    def confirmed_by(self, *followers: int, read_round: int = 0) -> Server:
         """Deliver heartbeat replies for `read_round`, which defaults to the latest round."""
         for follower in followers:
             self.receive(HeartbeatReply, follower, read_round=read_round or self.raft.round_number)

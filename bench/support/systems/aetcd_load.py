@@ -40,7 +40,7 @@ async def _load(arguments: argparse.Namespace) -> Measurement:
         return await measure(plan, recorder, run_clients(plan, calls, keys, recorder))
 
 
-async def _call(plan: LoadPlan, client: "aetcd.Client", key: bytes) -> None:
+async def _call(plan: LoadPlan, client: aetcd.Client, key: bytes) -> None:
     try:
         async with asyncio.timeout(plan.timeout_s):
             await (client.get(key) if plan.op == "get" else client.put(key, plan.value))

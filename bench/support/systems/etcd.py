@@ -138,7 +138,7 @@ def _is_leader(node: NodeAddress) -> bool:
     try:
         connection.request("POST", "/v3/maintenance/status", "{}")
         status = json.loads(connection.getresponse().read())
-    except (OSError, HTTPException, ValueError):
+    except OSError, HTTPException, ValueError:
         return False
     finally:
         connection.close()

@@ -49,7 +49,7 @@ class _Mirror(BaseMirror):
         Group().spawn(self._follow, "kvorum-cache")
         return self
 
-    def successor(self) -> "_Mirror":
+    def successor(self) -> _Mirror:
         """Start the mirror that replaces this outdated one."""
         if self.is_redirected or self.stop_reason:
             self.stop()

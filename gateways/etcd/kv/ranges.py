@@ -160,7 +160,7 @@ class RangeReader:
     @contextmanager
     def scanning(
         self, clerk: AsyncClerk, request: RangeRequest, first: Page, consistency: Consistency
-    ) -> Iterator["RangeScan"]:
+    ) -> Iterator[RangeScan]:
         """Yield the scan of a range that continues after `first`. It consumes that page's items."""
         if self._scans >= FIRST_PAGES_MAX:
             first.items.clear()

@@ -181,7 +181,7 @@ class PageReader(NamedTuple):
     def _reporting_failures(self) -> Iterator[None]:
         try:
             yield
-        except (KvorumError, CallFailed):
+        except KvorumError, CallFailed:
             if self.has_written:  # any other error would tell the client that nothing changed
                 raise failed(TIMED_OUT) from None
             raise

@@ -74,7 +74,7 @@ class KeyValueService:
                 result = await self._reader.finish(
                     self._callers.clerk, request, first, KVS_TAG, _consistency(request)
                 )
-            except (Compacted, FutureRevision):  # a stale read may have moved to a lagging node
+            except Compacted, FutureRevision:  # a stale read may have moved to a lagging node
                 if request.revision > 0:
                     raise
             else:
@@ -83,7 +83,7 @@ class KeyValueService:
 
     async def range_stream(
         self, requests: AsyncIterator[pb.RangeRequest], context: Context
-    ) -> AsyncGenerator[Composite[pb.RangeStreamResponse], None]:
+    ) -> AsyncGenerator[Composite[pb.RangeStreamResponse]]:
         """Stream a range in pages. Only the last response has the header, `more` and `count`."""
         self._view.check_leader(context)
         async for request in requests:
@@ -168,7 +168,7 @@ class KeyValueService:
             try:
                 revision, result = await self._read(_partial(read))
                 await pages.complete_txn(txn, result)
-            except (Compacted, FutureRevision):
+            except Compacted, FutureRevision:
                 if any(each.request.revision > 0 for each in txn.leaves()):
                     raise
             else:

@@ -36,7 +36,7 @@ class ExternalSort:
         for _, chunk, part in heapq.merge(*runs, key=itemgetter(0), reverse=self._reverse):
             yield _load(chunk, part)
 
-    def _entries(self, chunk: Chunk, offsets: "array[int]") -> Iterator[tuple[Any, Chunk, slice]]:
+    def _entries(self, chunk: Chunk, offsets: array[int]) -> Iterator[tuple[Any, Chunk, slice]]:
         for start, end in pairwise(offsets):
             part = slice(start, end)
             yield self._key(_load(chunk, part)), chunk, part

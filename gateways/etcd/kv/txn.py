@@ -60,10 +60,10 @@ class Txn(NamedTuple):
     """
 
     request: Request[TxnResult]
-    success: list["Operation"]
-    failure: list["Operation"]
+    success: list[Operation]
+    failure: list[Operation]
 
-    def leaves(self) -> Iterator["Operation"]:
+    def leaves(self) -> Iterator[Operation]:
         """Yield the ranges, puts and deletes of both branches, including nested ones."""
         for operation in self.success + self.failure:
             if operation.kind == "txn":

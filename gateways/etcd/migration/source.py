@@ -38,7 +38,7 @@ REVISION_BYTES = 17
 @contextmanager
 def open_snapshot(
     file: BinaryIO, name: str, on_progress: OnProgress, *, needs_hash: bool = True
-) -> Iterator["EtcdSnapshot"]:
+) -> Iterator[EtcdSnapshot]:
     """Check a whole snapshot file, and yield its contents.
 
     Raises:
@@ -126,7 +126,7 @@ class EtcdSnapshot:
         for start, size in self._index.execute("SELECT start, size FROM keys ORDER BY key"):
             try:
                 kv = KeyValue.FromString(self._store.read(start, size))
-            except (ValueError, DecodeError):
+            except ValueError, DecodeError:
                 raise MigrationError("the snapshot file changed while it was being read") from None
             revisions = kv.create_revision, kv.mod_revision, kv.version
             yield ImportKey(Key(kv.key), *revisions, Value(kv.value), self._lease_id(kv.lease))

@@ -198,7 +198,7 @@ def _node_settings(options: Options, warn: Warn) -> dict[str, object]:
     }
 
 
-def _token_lifetime(options: Options, warn: Warn) -> "TokenLifetime":
+def _token_lifetime(options: Options, warn: Warn) -> TokenLifetime:
     from ..services.tokens import IDLE_S, TokenLifetime  # noqa: PLC0415 - the extra
 
     kind, *pairs = options.auth_token.split(",")
@@ -231,7 +231,7 @@ def _seconds(flag: str, text: str, default_unit: str) -> float:
 
 def _listen(
     options: Options, warn: Warn, stack: ExitStack, log: EventLog
-) -> tuple[list["Listener"], list[str]]:
+) -> tuple[list[Listener], list[str]]:
     """Open all ports. Also return --listen-client-urls, with the ports that were assigned."""
     from ..gateway import Listener  # noqa: PLC0415 - needs the extra
     from ..transport.port import Access  # noqa: PLC0415

@@ -243,7 +243,7 @@ async def _translating_errors(error: EtcdError) -> AsyncIterator[None]:
     """Convert a LookupError or ValueError from the `with` body into the etcd error `error`."""
     try:
         yield
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise failed(error) from None
 
 

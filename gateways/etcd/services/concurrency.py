@@ -199,7 +199,7 @@ class ElectionService:
 
     async def observe(
         self, requests: AsyncIterator[election.LeaderRequest], _: Context
-    ) -> AsyncGenerator[election.LeaderResponse, None]:
+    ) -> AsyncGenerator[election.LeaderResponse]:
         """Stream the current leader, and every change of the leader or its value."""
         async for request in requests:
             reported = revision = 0

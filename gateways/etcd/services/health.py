@@ -35,7 +35,7 @@ class HealthService:
 
     async def watch(
         self, requests: AsyncIterator[HealthCheckRequest], _: Context
-    ) -> AsyncGenerator[HealthCheckResponse, None]:
+    ) -> AsyncGenerator[HealthCheckResponse]:
         """Stream whether the gateway is serving, at first and after every change."""
         async for request in requests:
             if request.service:

@@ -161,7 +161,7 @@ class LeaseService:
 
     async def keep_alive(
         self, requests: AsyncIterator[pb.LeaseKeepAliveRequest], context: Context
-    ) -> AsyncGenerator[Composite[pb.LeaseKeepAliveResponse], None]:
+    ) -> AsyncGenerator[Composite[pb.LeaseKeepAliveResponse]]:
         """Renew the lease that each request names. An expired lease has a TTL of 0."""
         stream = KeepAliveStream(self._callers, self._batcher)
         with self._view.while_leader(context, stream.fail):

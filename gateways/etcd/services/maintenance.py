@@ -159,7 +159,7 @@ class MaintenanceService:
 
     async def snapshot(
         self, requests: AsyncIterator[pb.SnapshotRequest], _: Context
-    ) -> AsyncGenerator[pb.SnapshotResponse, None]:
+    ) -> AsyncGenerator[pb.SnapshotResponse]:
         """Stream a file from which `etcdutl snapshot restore` creates an etcd cluster."""
         await self._callers.require_admin()
         async for _request in requests:

@@ -198,13 +198,13 @@ def _method(
 
 
 def _streaming(
-    method: str, handler: Callable[..., AsyncGenerator[Response, None]], callers: Callers
+    method: str, handler: Callable[..., AsyncGenerator[Response]], callers: Callers
 ) -> Stream:
     """Wrap a streaming handler so that it runs as the caller and raises etcd's errors."""
 
     async def handle(
         requests: AsyncIterator[Message], context: Context
-    ) -> AsyncGenerator[Response, None]:
+    ) -> AsyncGenerator[Response]:
         held = callers.enter(method, context)
         try:
             async with aclosing(handler(requests, context)) as responses:

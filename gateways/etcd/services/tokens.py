@@ -76,7 +76,7 @@ class Tokens:
             ciphertext = bytes.fromhex(token)
             cached = self._cache.pop(ciphertext, None)
             login, since_s, secret = cached or self._decrypt(ciphertext)
-        except (ValueError, InvalidTag):
+        except ValueError, InvalidTag:
             return None
         if abs(now_s - since_s) > self._lifetime.seconds or secret not in self._ciphers:
             return None

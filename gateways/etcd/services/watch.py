@@ -85,7 +85,7 @@ class WatchService:
 
     async def watch(
         self, requests: AsyncIterator[WatchRequest], context: Context
-    ) -> AsyncGenerator[Response, None]:
+    ) -> AsyncGenerator[Response]:
         """Create and cancel watches as the client requests, and stream their events."""
         stream = WatchStream(self)
         with self.view.while_leader(context, stream.fail):

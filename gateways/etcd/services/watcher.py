@@ -41,13 +41,13 @@ class Owner(Protocol):
     view: ClusterView
     spool: Spool
 
-    def send_events(self, watcher: "Watcher", response: Composite[Any]) -> None:
+    def send_events(self, watcher: Watcher, response: Composite[Any]) -> None:
         """Queue a response. This may pause the watcher."""
 
-    def on_caught_up(self, watcher: "Watcher") -> None:
+    def on_caught_up(self, watcher: Watcher) -> None:
         """Record that a watcher has reached the revision that was passed to `catch_up`."""
 
-    def on_watch_error(self, watcher: "Watcher", error: BaseException) -> None:
+    def on_watch_error(self, watcher: Watcher, error: BaseException) -> None:
         """Handle the failure of a watcher."""
 
 

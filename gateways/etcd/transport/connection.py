@@ -99,7 +99,7 @@ class OpenCall:
     started_ns: int
     is_long: bool
     unread: bytearray = field(default_factory=bytearray)
-    requests: "RequestStream | None" = None
+    requests: RequestStream | None = None
     size: int = 0
     stream_bytes: int = 0
     weight: int = 0

@@ -83,7 +83,7 @@ class TlsServer:
         for _ in range(ACCEPT_BATCH):
             try:
                 client, _ = self._listener.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError:  # without a free descriptor, the listener would stay readable
                 self._loop.remove_reader(self._listener.fileno())

@@ -136,7 +136,7 @@ class Http2Connection:
         self._unacknowledged_bytes -= received_bytes
         try:  # `suppress` would cost more than the call, here and in the other frequent methods
             self._connection.acknowledge_received_data(received_bytes, stream)
-        except (ngh2.NGH2Error, ValueError):
+        except ngh2.NGH2Error, ValueError:
             return
 
     def respond(self, stream: int, headers: Headers, body: bytes, trailers: Headers) -> None:

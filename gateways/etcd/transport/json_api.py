@@ -168,7 +168,7 @@ async def _dispatch(
 
 async def _stream_responses(
     method: StreamMethod, requests: AsyncIterator[Message], context: Context, metrics: CallMetrics
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield a stream's responses as newline-delimited JSON."""
     with metrics.counting(method):
         async with aclosing(method.handler(requests, context)) as responses:
@@ -181,9 +181,7 @@ async def _stream_responses(
                 del response  # an idle stream must not keep its spooled data alive
 
 
-async def _stream_body(
-    first: bytes, rest: AsyncGenerator[bytes, None]
-) -> AsyncGenerator[bytes, None]:
+async def _stream_body(first: bytes, rest: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
     try:
         async with aclosing(rest):
             yield first
@@ -200,7 +198,7 @@ def _error_line(failure: CallFailed) -> bytes:
 
 async def _large_line(
     response: Composite[Any], before: bytes = b"", after: bytes = b""
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield a large response as one line of JSON, in pieces, enclosed in `before` and `after`.
 
     Other asyncio tasks can run between the pieces.

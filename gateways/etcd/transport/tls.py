@@ -127,7 +127,7 @@ def _enforce_crl(context: ssl.SSLContext, file: Path, report: DropReporter) -> N
                 if serials and serials.isdisjoint(revoked):
                     return
                 event = "connections_refused_for_revoked_certificates"
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 event = "connections_refused_for_unreadable_crl"
             refusals[event] += 1
             report(event, {"total": refusals[event]})
@@ -143,6 +143,6 @@ def _revoked_serials(data: bytes) -> set[int]:
     blocks = re.findall(rb"(?s)-----BEGIN X509 CRL-----.*?(?:-----END X509 CRL-----|\Z)", data)
     try:
         lists = [*map(x509.load_pem_x509_crl, blocks)] or [x509.load_der_x509_crl(data)]
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise ValueError("the revocation list is not a CRL in DER or PEM format") from None
     return {abs(entry.serial_number) for each in lists for entry in each}

@@ -312,7 +312,7 @@ class Claimer(BaseClaimer):
 
         try:
             return send(is_full=False)
-        except (DiskFull, TooLarge):
+        except DiskFull, TooLarge:
             return send(is_full=True)
 
     def _write_all(self, build: Callable[..., Any], jobs: Sequence[object]) -> list[Any]:

@@ -384,7 +384,7 @@ class Queue(Generic[V]):
                 if claimer.may_sleep:
                     deadline.on_waiting()
                     claimer.sleep(deadline.at)
-            except (OutcomeUnknown, Overloaded, Unavailable):
+            except OutcomeUnknown, Overloaded, Unavailable:
                 if not deadline.may_retry:
                     raise
                 time.sleep(RETRY_S)

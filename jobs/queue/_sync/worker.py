@@ -73,7 +73,7 @@ class Worker(ProcessLocal):
     Leaving its `with` block calls `stop`.
     """
 
-    def __init__(self, loops: "WorkerLoops") -> None:
+    def __init__(self, loops: WorkerLoops) -> None:
         self._loops = loops
 
     @property

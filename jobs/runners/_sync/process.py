@@ -98,7 +98,7 @@ class ProcessRunner:
         if child := self._mark_closed():
             child.stop()
 
-    def _mark_closed(self) -> "_Child | None":
+    def _mark_closed(self) -> _Child | None:
         with self._lock:
             self._is_closed = True
             return self._child

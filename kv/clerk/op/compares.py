@@ -26,7 +26,7 @@ class ValueCompare(Compare):
     value: object
 
     @classmethod
-    def of(cls, compare: Compare, value: object) -> "ValueCompare":
+    def of(cls, compare: Compare, value: object) -> ValueCompare:
         """Return a copy of `compare` that also holds `value`, for the client's codec to encode."""
         instance = cls(*compare)
         instance.value = value
@@ -39,7 +39,7 @@ class AllOf(Compare):
     others: tuple[Compare, ...]
 
     @classmethod
-    def of(cls, first: Compare, *others: Compare) -> "AllOf":
+    def of(cls, first: Compare, *others: Compare) -> AllOf:
         """Combine compares into one."""
         instance = cls(*first)
         instance.others = others

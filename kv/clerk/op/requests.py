@@ -94,9 +94,6 @@ class Request(NamedTuple, Generic[T]):
         return f"<Request {self.command!r}>"
 
 
-# The annotations of nested functions are quoted, because Python would evaluate them on every call.
-
-
 # Reads
 
 
@@ -115,7 +112,7 @@ def get(
     """
     encoded = encode_key(key)
 
-    def parse(raw: "bytes | None", codec: "Codec[V]") -> object:
+    def parse(raw: bytes | None, codec: Codec[V]) -> object:
         if raw is None:
             return codec.empty if default is UNSET else default
         return raw if codec is BYTES else decode_value(codec, encoded, raw)
@@ -167,7 +164,7 @@ def page(  # noqa: PLR0913
     """Read the first page of `[start, end)`: up to 1,000 keys or 512 KiB."""
     low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
 
-    def parse(result: "ScanResult | Scoped[ScanResult]", codec: "Codec[V]") -> "Page[V]":
+    def parse(result: ScanResult | Scoped[ScanResult], codec: Codec[V]) -> Page[V]:
         if isinstance(result, Scoped):
             inner = parse(result.result, codec)
             # After this region's last page, the range continues in the next region.
@@ -208,7 +205,7 @@ def sort(  # noqa: PLR0913
     if by not in SORT_OPTIONS:
         raise ValueError(f"by must be one of {', '.join(SORT_OPTIONS)}, not {by!r}")
 
-    def parse(result: ScanResult, codec: "Codec[V]") -> "list[Item[V]]":
+    def parse(result: ScanResult, codec: Codec[V]) -> list[Item[V]]:
         return make_items(result.rows, codec, keys_only=keys_only)
 
     low, high = map(Bound, key_range(prefix, start, end))
@@ -312,7 +309,7 @@ def put(
         options = KEEP_LEASE * keep_lease | KEEP_VALUE * keep_value | MUST_EXIST * must_exist
         command = PutWithOptions(encoded_key, content, index(lease), ttl_ms, options)
 
-    def recode(codec: "Codec[Any]") -> Command:
+    def recode(codec: Codec[Any]) -> Command:
         if keep_value or (codec is BYTES and type(content) is bytes):
             return command
         return command._replace(value=Value(codec.encode(value)))
@@ -334,7 +331,7 @@ def put_many(
     values = tuple(items.values())
     command = PutMany(tuple(map(encode_key, items)), tuple(map(encode_if_text, values)))
 
-    def recode(codec: "Codec[Any]") -> Command:
+    def recode(codec: Codec[Any]) -> Command:
         if codec is BYTES and set(map(type, command.values)) == {bytes}:
             return command
         return PutMany(command.keys, tuple(map(codec.encode, values)))  # type: ignore[arg-type]
@@ -355,7 +352,7 @@ def append(key: Text, value: Text, *, timeout: Duration | None = None) -> Reques
     """Append to a key's value. The result is the new revision."""
     command = Append(encode_key(key), to_bytes(value))
 
-    def recode(codec: "Codec[Any]") -> Command:
+    def recode(codec: Codec[Any]) -> Command:
         if not codec.can_append:
             raise TypeError(
                 f"append would corrupt values of the {codec.name} codec;"
@@ -374,7 +371,7 @@ def increment(
         encode_key(key), Signed(index(amount)), 0 if ttl is None else to_milliseconds(ttl)
     )
 
-    def recode(codec: "Codec[Any]") -> Command:
+    def recode(codec: Codec[Any]) -> Command:
         if not codec.can_increment:
             raise TypeError(
                 f"increment stores decimal digits, which the {codec.name} codec cannot read;"
@@ -418,7 +415,7 @@ def ttl(
 ) -> Request[float | None]:
     """Read the seconds until a key expires. A missing key, or one without a TTL, yields None."""
 
-    def parse(milliseconds: "int | None", _codec: object) -> "float | None":
+    def parse(milliseconds: int | None, _codec: object) -> float | None:
         return None if milliseconds is None else milliseconds / 1000
 
     return Request(Ttl(encode_key(key)), timeout, consistency_code(consistency), parse)
@@ -477,12 +474,12 @@ def txn(
         if request.wants_revision:
             raise ValueError("apply with_revision to the whole transaction, not to its requests")
 
-    def parse(branch: BranchResult, codec: "Codec[V]") -> TxnResult:
+    def parse(branch: BranchResult, codec: Codec[V]) -> TxnResult:
         pairs = zip(branches[not branch.succeeded], branch.results, strict=True)
         parsed = [part.parse(result, codec) if part.parse else result for part, result in pairs]
         return TxnResult(branch.succeeded, parsed)
 
-    def recode(codec: "Codec[Any]") -> Command:
+    def recode(codec: Codec[Any]) -> Command:
         return Transaction(
             tuple(map(recode_compare, compares, repeat(codec))),
             tuple(map(_command, branches[0], repeat(codec))),
@@ -503,7 +500,7 @@ def compare_and_set(
     """
     encoded = encode_key(key)
 
-    def build(codec: "Codec[Any]") -> Command:
+    def build(codec: Codec[Any]) -> Command:
         write = (Put(encoded, Value(codec.encode(value))),)
         if expected is None and (codec.empty is not None or codec.empty_bytes is None):
             return Transaction((missing(encoded),), write, ())
@@ -585,7 +582,7 @@ def time_to_live(
     The keys in sharded spaces are left out if `sharded` is False, and inside a transaction.
     """
 
-    def parse(result: "LeasePage | None", _codec: object) -> "LeaseInfo | None":
+    def parse(result: LeasePage | None, _codec: object) -> LeaseInfo | None:
         if result is None:
             return None
         names = [space + b"/" + key if space else key for space, key in sorted(result.keys)]
@@ -622,7 +619,7 @@ def previous(write: Request[Any]) -> Request[Item[Any] | None]:
     before = lookup(command.key)._replace(command=Lookup(command.key, space=command.space))
     both = txn(then=[before, write])
 
-    def parse(branch: BranchResult, codec: "Codec[V]") -> "Item[V] | None":
+    def parse(branch: BranchResult, codec: Codec[V]) -> Item[V] | None:
         record, _written = branch.results
         assert record is None or isinstance(record, Record)
         return make_item(command.key, record, codec)

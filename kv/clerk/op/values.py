@@ -15,7 +15,7 @@ from ...commands.command import NAME_BYTES_MAX, Key, Name, Value
 from ..interruptions import is_interruption
 
 if TYPE_CHECKING:
-    from typing_extensions import TypeVar
+    from typing import TypeVar
 
     V = TypeVar("V", default=bytes)  # so that a plain `Item` or `Clerk` has bytes values
 else:

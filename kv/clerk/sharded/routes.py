@@ -30,7 +30,7 @@ class Route:
     is_closed: bool = False
     is_suspect: bool = False  # its region has refused a call as not its own
     writes: int = 0  # in flight
-    held: list["RoutedCall"] = field(default_factory=list)
+    held: list[RoutedCall] = field(default_factory=list)
 
 
 @dataclass(slots=True, eq=False)

@@ -48,7 +48,7 @@ class _Placed(NamedTuple):
 
 class _Branch(NamedTuple):
     succeeded: bool
-    commands: "list[_Placed | _Branch]"  # a nested transaction has a branch of its own
+    commands: list[_Placed | _Branch]  # a nested transaction has a branch of its own
 
 
 class Plan:

@@ -25,7 +25,7 @@ def volume(tmp_path: Path) -> Iterator[Path]:
     try:
         run("mkfs.ext4", image, "1G")
         run("mount", "-o", "loop", image, volume)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("needs root, mkfs.ext4 and a loop device")
     yield volume
     run("umount", "--lazy", volume)

@@ -116,7 +116,7 @@ Work = Callable[[Client, int, Random], None]
 class Workload:
     """Several concurrent clients, each with its own thread and Clerk."""
 
-    running: ClassVar[set["Workload"]] = set()
+    running: ClassVar[set[Workload]] = set()
 
     def __init__(
         self,

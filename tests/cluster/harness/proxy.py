@@ -111,7 +111,7 @@ class Link:
                     direction.forward(message, Fault() if is_command else self.fault)
                 if writer.transport.get_write_buffer_size() > UNSENT_BYTES_MAX:
                     await writer.drain()
-        except (asyncio.IncompleteReadError, OSError):
+        except asyncio.IncompleteReadError, OSError:
             return
 
     async def _forward_greeting(

@@ -21,7 +21,7 @@ def slow_down_on_command(file: Path) -> None:
     transaction = Disk.transaction
 
     @contextmanager
-    def slow(self: Disk, *, can_redo: bool = False) -> Iterator["lmdb.Transaction[bytes]"]:
+    def slow(self: Disk, *, can_redo: bool = False) -> Iterator[lmdb.Transaction[bytes]]:
         with transaction(self, can_redo=can_redo) as txn:
             yield txn
             if file.exists():

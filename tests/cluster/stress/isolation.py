@@ -181,11 +181,11 @@ class Latency(NamedTuple):
     p100: float
 
     @classmethod
-    def of(cls, samples_s: list[float]) -> "Latency":
+    def of(cls, samples_s: list[float]) -> Latency:
         ordered = sorted(samples_s)
         return cls(*(1_000 * ordered[int(part * (len(ordered) - 1))] for part in (0.5, 0.9, 1)))
 
-    def next_to(self, idle: "Latency") -> str:
+    def next_to(self, idle: Latency) -> str:
         return (
             f"p90 {idle.p90:4.1f} -> {self.p90:6.1f} ms ({self.p90 / idle.p90:5.1f}x),"
             f" p50 {self.p50:5.1f}, max {self.p100:4.0f}"

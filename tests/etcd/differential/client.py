@@ -28,7 +28,7 @@ class Failure(NamedTuple):
 class Call:
     """An RPC and the responses that it has received."""
 
-    def __init__(self, connection: "EtcdConnection", stream: int, response: type[Message]) -> None:
+    def __init__(self, connection: EtcdConnection, stream: int, response: type[Message]) -> None:
         self._connection, self._stream, self._response_type = connection, stream, response
         self._body = b""
         self.messages: list[Any] = []

@@ -27,7 +27,7 @@ def call(port: int, path: str, **fields: object) -> dict[str, Any]:
     try:
         connection.request("POST" if path.startswith("/v3/") else "GET", path, json.dumps(fields))
         response: dict[str, Any] = json.loads(connection.getresponse().read())
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return {}
     finally:
         connection.close()

@@ -84,7 +84,7 @@ class Log:
     def reconfigure(self, membership: Membership) -> None:
         self._step(MEMBERSHIP, encode_membership(membership))
 
-    def connect(self, user: bytes | None = OPERATOR, session: int = 0) -> "Client":
+    def connect(self, user: bytes | None = OPERATOR, session: int = 0) -> Client:
         """Open a session. The user None has not logged in."""
         session = session or next(self._session_ids)
         assert self.append(self.opening(session, user)) == [ErrorCode.OK]
@@ -95,7 +95,7 @@ class Log:
         connection = b"connection %d" % session if user is None else b""
         return SessionOpen(session, self.machine.sessions.open_before_ms, user, connection)
 
-    def start(self, region: int) -> "Log":
+    def start(self, region: int) -> Log:
         """Start a region of the catalog, from its parents if it has any. Return its log."""
         log = Log(self._node, region, self._steps)
         log._step(START)

@@ -40,7 +40,7 @@ class Replica:
         self.flush()
         self._load()
 
-    def copy(self) -> "Replica":
+    def copy(self) -> Replica:
         self.flush()
         disk = StateDisk(self._disk.layout)
         disk.durable = self._disk.durable

@@ -55,7 +55,7 @@ class FakeCluster:
     leader: int = 1
     region_leader: int = 3  # no other node has `REGION`
 
-    def at(self, endpoints: tuple[str, ...]) -> dict[str, tuple["FakeCluster", int]]:
+    def at(self, endpoints: tuple[str, ...]) -> dict[str, tuple[FakeCluster, int]]:
         return {endpoint: (self, node) for node, endpoint in enumerate(endpoints, 1)}
 
     @property

@@ -65,9 +65,7 @@ class Service:
             return BytesValue(value=context.metadata[b"hasleader"])
         return request
 
-    async def count(
-        self, requests: AsyncIterator[Message], _: Context
-    ) -> AsyncGenerator[Message, None]:
+    async def count(self, requests: AsyncIterator[Message], _: Context) -> AsyncGenerator[Message]:
         """For each request, stream the integers from zero up to its value."""
         try:
             async for request in requests:

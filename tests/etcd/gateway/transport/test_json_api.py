@@ -28,9 +28,7 @@ async def put(request: Message, context: Context) -> Message:
     return request
 
 
-async def watch(
-    requests: AsyncIterator[Message], context: Context
-) -> AsyncGenerator[Message, None]:
+async def watch(requests: AsyncIterator[Message], context: Context) -> AsyncGenerator[Message]:
     """Apply `put` to each request."""
     async for request in requests:
         yield await put(request, context)
