@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 from io import StringIO
 from itertools import pairwise, takewhile
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -20,8 +20,6 @@ from .global_options import global_options_end
 from .imports import importing
 from .interrupt import exit_on_interrupt
 from .output import JSON_FLAG, ExitCode, print_json, report
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 EXIT_CODES = {
     ExitCode.OK: "Success.",
@@ -147,7 +145,7 @@ class Group(click.Group):
         return super().resolve_command(ctx, args)
 
 
-def combine(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
+def combine[F: Callable[..., Any]](*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
     """Return one decorator with the effect of these, written in this order."""
 
     def apply(command: F) -> F:

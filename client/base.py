@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from copy import copy
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 from weakref import WeakSet, WeakValueDictionary, finalize
 
 from ..actors.clerk.connections import Target
@@ -13,7 +13,7 @@ from ..kv.clerk import op
 from ..kv.clerk.interruptions import is_interruption
 from ..kv.clerk.op import Duration, Text
 from ..kv.clerk.op.requests import bind
-from ..kv.clerk.op.values import Codec, V, space_name
+from ..kv.clerk.op.values import Codec, space_name
 from ..kv.clerk.txn_buffer import TxnBuffer
 from ..messages.access import Credentials
 from ..messages.client import VALUE_BYTES_LIMIT
@@ -22,8 +22,6 @@ from .errors import TransactionClosed, Unavailable
 from .hints import ClerkHints, ProcessLocal
 from .procedures import AnyTransport
 
-T = TypeVar("T", bound=AnyTransport)
-
 Opener = Callable[[], tuple[Target, Callable[[], None]]]
 """Attaches to an embedded node. It returns the target, and a function that detaches."""
 
@@ -31,7 +29,7 @@ UNPICKLED_LINKS_MAX = 16
 """How many unpickled links stay connected while unused, so that a pool's next task reuses them."""
 
 
-class BaseLink(Generic[T]):
+class BaseLink[T: AnyTransport]:
     """The state that a clerk shares with the clerks that are derived from it.
 
     Attributes:
@@ -123,7 +121,7 @@ def _unpickle(
     return link
 
 
-class Linked(Generic[T]):
+class Linked[T: AnyTransport]:
     """The base class of objects that send their requests wherever their link currently points."""
 
     def __init__(self, link: BaseLink[T], space: bytes | None = None) -> None:
@@ -139,7 +137,7 @@ class Linked(Generic[T]):
         return self._link.space if self._chosen_space is None else self._chosen_space
 
 
-class BaseClerk(Linked[T], ClerkHints, Generic[T, V]):
+class BaseClerk[T: AnyTransport, V = bytes](Linked[T], ClerkHints):
     """What `Clerk` and `AsyncClerk` can do without contacting the cluster."""
 
     _codec: Codec[V]
@@ -229,7 +227,7 @@ class BaseClerk(Linked[T], ClerkHints, Generic[T, V]):
         return derived
 
 
-class BasePipeline(ProcessLocal, Generic[T]):
+class BasePipeline[T: AnyTransport](ProcessLocal):
     """The state of `Pipeline` and `AsyncPipeline`."""
 
     def __init__(
@@ -246,7 +244,7 @@ class BasePipeline(ProcessLocal, Generic[T]):
         return f"<{type(self).__name__} with {len(self._calls)} unfinished requests>"
 
 
-class BaseTransaction(ProcessLocal, Generic[T, V]):
+class BaseTransaction[T: AnyTransport, V = bytes](ProcessLocal):
     """The buffered writes of `Transaction` and `AsyncTransaction`."""
 
     def __init__(self, transport: T, buffer: TxnBuffer, space: bytes, codec: Codec[V]) -> None:

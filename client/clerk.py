@@ -8,7 +8,7 @@ from asyncio import Future
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Literal, Self, SupportsIndex, TypeVar, Unpack, overload
+from typing import Any, Literal, Self, SupportsIndex, Unpack, overload
 
 from ..actors.clerk.aio import AsyncPendingCall, AsyncTransport
 from ..kv.clerk import op
@@ -19,7 +19,6 @@ from ..kv.clerk.op.values import (
     UNSET,
     Codec,
     Unset,
-    V,
     consistency_code,
     decode_value,
     encode_key,
@@ -54,8 +53,6 @@ from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import AsyncTransaction
 from .watch import AsyncWatch
 
-T = TypeVar("T")
-
 IN_FLIGHT_MAX = 16_384
 """The maximum number of unfinished requests in one batch or pipeline."""
 
@@ -63,7 +60,7 @@ TRANSACT_BACKOFF_S = 0.002
 """The backoff step of `transact`: after the nth conflict, it waits up to n times this long."""
 
 
-class AsyncClerk(BaseClerk[AsyncTransport, V]):
+class AsyncClerk[V = bytes](BaseClerk[AsyncTransport, V]):
     """A client for a Kvorum cluster.
 
     Examples:
@@ -179,8 +176,8 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     @overload
     async def get(self, key: Text, **options: Unpack[GetOptions]) -> V | None: ...
     @overload
-    async def get(self, key: Text, default: T, **options: Unpack[GetOptions]) -> V | T: ...
-    async def get(  # type: ignore[misc]  # mypy ignores that `self` fixes V
+    async def get[T](self, key: Text, default: T, **options: Unpack[GetOptions]) -> V | T: ...
+    async def get[T](  # type: ignore[misc]  # mypy ignores that `self` fixes V
         self,
         key: Text,
         default: T | Unset = UNSET,
@@ -501,7 +498,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         self, keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[V | None]: ...
     @overload
-    async def get_many(
+    async def get_many[T](
         self, keys: Iterable[Text], default: T, **options: Unpack[ReadOptions]
     ) -> list[V | T]: ...
     async def get_many(
@@ -710,7 +707,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         )
         return await (self._call(request) if revision else self._read_latest(request))
 
-    async def _read_latest(self, request: Request[T]) -> T:
+    async def _read_latest[T](self, request: Request[T]) -> T:
         """Repeat a long read as a log entry if writes have overtaken it, as `txn` does."""
         try:
             return await self._call(request)
@@ -772,7 +769,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             self._transport, TxnBuffer(timeout, self._sharding_of), self._space, self._codec
         )
 
-    async def transact(
+    async def transact[T](
         self,
         function: Callable[[AsyncTransaction[V]], Awaitable[T]],
         *,
@@ -1134,7 +1131,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     @overload
     def with_codec(self, codec: Literal["json", "msgpack"]) -> AsyncClerk[Any]: ...
     @overload
-    def with_codec(self, codec: Codec[T]) -> AsyncClerk[T]: ...
+    def with_codec[T](self, codec: Codec[T]) -> AsyncClerk[T]: ...
     def with_codec(self, codec: str | Codec[Any]) -> AsyncClerk[Any]:
         """Return a client that encodes values with another codec and shares these connections.
 
@@ -1161,7 +1158,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     # Requests built with `op`
 
-    async def call(self, request: Request[T]) -> T:
+    async def call[T](self, request: Request[T]) -> T:
         """Execute a request built with the `op` module, and return its result.
 
         Examples:
@@ -1170,7 +1167,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         check_request(request)
         return await self._call(request)
 
-    def submit(self, request: Request[T]) -> Future[T]:
+    def submit[T](self, request: Request[T]) -> Future[T]:
         """Send a request built with the `op` module, and return a future for its result.
 
         Writes are applied in the order of submission, but a read may overtake an unfinished write.
@@ -1243,17 +1240,17 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     # sync-only:     """Return whether a key exists, like `exists`."""
     # sync-only:     return self.exists(key)
 
-    def _call(self, request: Request[T]) -> Awaitable[T]:
+    def _call[T](self, request: Request[T]) -> Awaitable[T]:
         return self._transport.call(bind(request, self._space, self._codec))
 
-    def _start(self, request: Request[T]) -> AsyncPendingCall[T] | KvorumError:
+    def _start[T](self, request: Request[T]) -> AsyncPendingCall[T] | KvorumError:
         try:
             return self._transport.start(request)
         except KvorumError as error:
             return error
 
 
-async def _run_function(
+async def _run_function[V, T](
     function: Callable[[AsyncTransaction[V]], Awaitable[T]], transaction: AsyncTransaction[V]
 ) -> T:
     returned = function(transaction)
@@ -1276,7 +1273,7 @@ class AsyncPipeline(BasePipeline[AsyncTransport]):
 
     _calls: deque[AsyncPendingCall[Any]]
 
-    async def submit(self, request: Request[T]) -> AsyncPendingCall[T]:
+    async def submit[T](self, request: Request[T]) -> AsyncPendingCall[T]:
         """Send a request without waiting for its result. Blocks while too many are in flight.
 
         Returns:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Generator
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.connections import Target
@@ -11,9 +11,6 @@ from .base import BaseLink, Linked
 from .errors import KvorumError, NotApplied, make_error
 from .lease import AsyncLeaseKeeper
 from .procedures import ClientProcedure, Sleep
-
-S = TypeVar("S")
-T = TypeVar("T")
 
 
 class AsyncLink(BaseLink[AsyncTransport]):
@@ -26,13 +23,13 @@ class AsyncLink(BaseLink[AsyncTransport]):
         self.lease_keeper = AsyncLeaseKeeper(self.transport)
 
 
-async def perform(client: Linked[AsyncTransport], procedure: ClientProcedure[T]) -> T:
+async def perform[T](client: Linked[AsyncTransport], procedure: ClientProcedure[T]) -> T:
     """Run a procedure with a clerk or its `admin`, and return the result."""
     transport = client._transport  # noqa: SLF001 - not for applications
     return await drive(procedure, partial(_take_action, transport))
 
 
-async def drive(procedure: Generator[S, Any, T], take: Callable[[S], Awaitable[object]]) -> T:
+async def drive[S, T](procedure: Generator[S, Any, T], take: Callable[[S], Awaitable[object]]) -> T:
     """Run a procedure, passing it the result or the error of `take` for each of its actions."""
     try:
         action = next(procedure)

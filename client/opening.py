@@ -3,12 +3,10 @@
 from collections.abc import Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
-from typing import Any, TypeVar
-
-C = TypeVar("C", bound=AbstractAsyncContextManager[Any])
+from typing import Any
 
 
-class Opening(Coroutine[Any, Any, C]):
+class Opening[C: AbstractAsyncContextManager[Any]](Coroutine[Any, Any, C]):
     """A coroutine that returns a lease or a clerk. Use it with `await` or `async with`."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, C]) -> None:

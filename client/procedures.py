@@ -6,15 +6,13 @@ its twin, takes each action, and sends the result or throws the error into the g
 
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
 from ..kv.clerk.admin import NodeRequest
 from ..kv.clerk.op import Request
 from .errors import ErrorCode, NotApplied, OutcomeUnknown
-
-T = TypeVar("T")
 
 AnyTransport = Transport | AsyncTransport
 
@@ -31,19 +29,19 @@ class Sleep(NamedTuple):
 _FINAL_REFUSALS = ErrorCode.SPACE_NOT_FOUND, ErrorCode.TOO_MANY_PEERS
 """After these errors, even a change that was accepted cannot finish."""
 
-ClientProcedure = Generator[
+type ClientProcedure[T] = Generator[
     Request[Any] | NodeRequest[Any] | list[NodeRequest[Any]] | Sleep | None, Any, T
 ]
 """A procedure that returns a T."""
 
 
-def call(request: Request[T] | NodeRequest[T]) -> ClientProcedure[T]:
+def call[T](request: Request[T] | NodeRequest[T]) -> ClientProcedure[T]:
     """Execute a request as it is, without the clerk's space and codec."""
     result: T = yield request
     return result
 
 
-def call_all(requests: list[NodeRequest[T]]) -> ClientProcedure[list[T | NotApplied]]:
+def call_all[T](requests: list[NodeRequest[T]]) -> ClientProcedure[list[T | NotApplied]]:
     """Send requests to several nodes at once, and return each response or error."""
     results: list[T | NotApplied] = yield requests
     return results

@@ -1,10 +1,10 @@
 """Interactive transactions: read, decide, and commit all writes or none."""
 
-from typing import Self, TypeVar, overload
+from typing import Self, overload
 
 from ..actors.clerk.aio import AsyncTransport
 from ..kv.clerk.op import Text
-from ..kv.clerk.op.values import UNSET, Unset, V, decode_value, encode_key
+from ..kv.clerk.op.values import UNSET, Unset, decode_value, encode_key
 from ..kv.clerk.outcomes import rejected
 from ..kv.clerk.txn_buffer import RequestProcedure
 from ..kv.commands.command import Rejected
@@ -14,10 +14,8 @@ from .base import BaseTransaction
 from .errors import Compacted, Conflict, KvorumError, OutcomeUnknown, TooLarge, make_error
 from .link import drive
 
-T = TypeVar("T")
 
-
-class AsyncTransaction(BaseTransaction[AsyncTransport, V]):
+class AsyncTransaction[V = bytes](BaseTransaction[AsyncTransport, V]):
     """An optimistic transaction; see `AsyncClerk.transact` and `AsyncClerk.transaction`.
 
     Reads see the transaction's own writes. Writes are buffered until the
@@ -35,8 +33,8 @@ class AsyncTransaction(BaseTransaction[AsyncTransport, V]):
     @overload
     async def get(self, key: Text) -> V | None: ...
     @overload
-    async def get(self, key: Text, default: T) -> V | T: ...
-    async def get(self, key: Text, default: T | Unset = UNSET) -> V | T | None:  # type: ignore[misc]
+    async def get[T](self, key: Text, default: T) -> V | T: ...
+    async def get[T](self, key: Text, default: T | Unset = UNSET) -> V | T | None:  # type: ignore[misc]
         """Return a key's value. A missing key yields `default`, or the codec's empty value.
 
         Raises:
@@ -119,11 +117,11 @@ class AsyncTransaction(BaseTransaction[AsyncTransport, V]):
         except Compacted:
             return False
 
-    async def _run(self, procedure: RequestProcedure[T]) -> T:
+    async def _run[T](self, procedure: RequestProcedure[T]) -> T:
         self._check_open()
         return await self._drive(procedure)
 
-    async def _drive(self, procedure: RequestProcedure[T]) -> T:
+    async def _drive[T](self, procedure: RequestProcedure[T]) -> T:
         try:
             return await drive(procedure, self._transport.call)
         except Rejected as error:

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic, Self, TypeAlias
+from typing import Any, Self
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.calls import ObservedCall
@@ -31,7 +31,7 @@ from ..concurrency.threads import (
 )
 from ..kv.clerk.op.requests import bind
 from ..kv.clerk.op.results import Event, WatchResponse, decode_event
-from ..kv.clerk.op.values import BYTES, Codec, Duration, V, to_seconds
+from ..kv.clerk.op.values import BYTES, Codec, Duration, to_seconds
 from ..kv.clerk.stream import Stream
 from ..kv.clerk.watch import Position, WatchCall, WatchLoop
 from ..platforms.clocks import monotonic
@@ -51,7 +51,7 @@ The delay gives the child time to call `exec`, or to close its inherited file de
 becoming a daemon.
 """
 
-_AnyFuture: TypeAlias = ObservedCall[WatchResponse] | asyncio.Future[WatchResponse]
+type _AnyFuture = ObservedCall[WatchResponse] | asyncio.Future[WatchResponse]
 
 
 class _Calls:
@@ -197,7 +197,7 @@ class _TaskCalls(_Calls):
             super()._cancel(stream)
 
 
-class BaseWatch(ProcessLocal, Generic[V]):
+class BaseWatch[V = bytes](ProcessLocal):
     """The base class of `Watch` and `AsyncWatch`.
 
     The server sends more events only as the caller consumes the buffered ones.
@@ -324,7 +324,7 @@ def _check_callbacks(*callbacks: object) -> None:
         check_not_generator(callback, "a callback")
 
 
-class Watch(BaseWatch[V]):
+class Watch[V = bytes](BaseWatch[V]):
     """An iterator over the changes to a range of keys; see `Clerk.watch`.
 
     One thread consumes the events. Any thread may call `close` or `request_progress`.
@@ -468,7 +468,7 @@ def _after_fork() -> None:
 after_fork(_after_fork)
 
 
-class AsyncWatch(BaseWatch[V]):
+class AsyncWatch[V = bytes](BaseWatch[V]):
     """An async iterator over the changes to a range of keys; see `AsyncClerk.watch`.
 
     One task consumes the events. Any task may call `close` or `request_progress`. Awaiting the

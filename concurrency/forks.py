@@ -9,9 +9,6 @@ ID rather than by a hook.
 
 import os
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 _inherited: list[object] = []
 
@@ -37,7 +34,7 @@ def current_process() -> Process:
     return _processes.get(pid) or _processes.setdefault(pid, Process(pid))
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A global of which each process creates its own. Inherited ones are never finalized."""
 
     def __init__(self, create: Callable[[], T]) -> None:

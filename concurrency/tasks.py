@@ -2,15 +2,13 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 _tasks: set[asyncio.Task[Any]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
 
 
-def start_task(function: Callable[[], Awaitable[T]], name: str) -> asyncio.Task[T]:
+def start_task[T](function: Callable[[], Awaitable[T]], name: str) -> asyncio.Task[T]:
     """Run a function in a new task, but not before the caller has yielded to the event loop.
 
     With `asyncio.eager_task_factory`, `create_task` alone would run it at once, before the caller

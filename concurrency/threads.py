@@ -18,11 +18,9 @@ from contextvars import ContextVar, copy_context
 from functools import partial
 from importlib import import_module
 from types import BuiltinFunctionType
-from typing import Any, TypeVar
+from typing import Any
 
 from .forks import Process, after_fork, current_process
-
-T = TypeVar("T")
 
 Domain = tuple[Process, int]
 """A process, and under gevent a native thread ID."""
@@ -203,7 +201,7 @@ def for_finalizer(function: Callable[[], None]) -> Callable[[], None]:
     return call_soon
 
 
-def wait_for_wakeup(wakeups: queue.SimpleQueue[T], timeout: float | None) -> T | None:
+def wait_for_wakeup[T](wakeups: queue.SimpleQueue[T], timeout: float | None) -> T | None:
     """Take one item from a queue, or return None after `timeout` seconds."""
     item = None
     # In Python 3.11, `get` can block forever if its timeout passes before it has begun to wait.

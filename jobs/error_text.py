@@ -1,7 +1,6 @@
 """Describes the failure of an attempt in a text that is short enough to store."""
 
 from traceback import format_exception, format_exception_only
-from typing import AnyStr
 
 ERROR_BYTES_MAX = 4_000
 """How much of an error is stored."""
@@ -25,7 +24,7 @@ def describe_error(error: BaseException | str) -> str:
     return _shorten(text, ERROR_CHARACTERS_MAX).encode(errors="replace").decode()
 
 
-def _shorten(text: AnyStr, length: int) -> AnyStr:
+def _shorten[S: (str, bytes)](text: S, length: int) -> S:
     """Fit an error into a length. Its last line has priority, because that names the cause."""
     if len(text) <= length:
         return text
@@ -35,7 +34,7 @@ def _shorten(text: AnyStr, length: int) -> AnyStr:
     return _cut_middle(text[:head_length], length - len(last_line)) + last_line
 
 
-def _cut_middle(text: AnyStr, length: int) -> AnyStr:
+def _cut_middle[S: (str, bytes)](text: S, length: int) -> S:
     if len(text) <= length:
         return text
     gap = " ... " if isinstance(text, str) else b" ... "  # type: ignore[redundant-expr]

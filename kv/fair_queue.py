@@ -4,12 +4,9 @@ from collections import deque
 from collections.abc import Callable, Hashable
 from heapq import heappop, heappush
 from itertools import count, filterfalse
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class FairQueue(Generic[T]):
+class FairQueue[T]:
     """Serves several flows of items, so that each flow gets an equal share of the total cost.
 
     This is start-time fair queueing. The flow that has been charged least goes next, and its items

@@ -7,7 +7,7 @@ and its sample stands for the requests that were passed over. None of this is re
 import re
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ..messages.client import (
     NAME_BYTES_MAX,
@@ -21,8 +21,6 @@ from .commands import COMMANDS, OPCODE
 from .commands.command import STEP_BYTES
 from .commands.spans import spans_of
 from .containment import Containment
-
-T = TypeVar("T")
 
 PERIOD_S = 5
 """A report covers this many seconds, of which the last one is incomplete."""
@@ -156,7 +154,7 @@ class WorkSampler:
         start, _ = span.keys
         return span.space or b"", start
 
-    def _choose(self, items: Sequence[T]) -> T:
+    def _choose[T](self, items: Sequence[T]) -> T:
         self._choices += 1
         chance = self._choices * GOLDEN_RATIO % 1
         return items[int(chance * len(items))]

@@ -7,15 +7,13 @@ takes effect at its revision, and they are included in snapshots and backups.
 import hashlib
 import hmac
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgpack
 import msgspec
 
 from .codec import CodecError
 from .packing import pack
-
-T = TypeVar("T")
 
 USERS = b"kvorum.users"
 """The name of the space that holds users and roles."""
@@ -133,7 +131,7 @@ def matches_any(secret: bytes, digests: tuple[bytes, ...]) -> bool:
     return True in matches
 
 
-def _decode(value: bytes, kind: type[T]) -> T:
+def _decode[T](value: bytes, kind: type[T]) -> T:
     try:
         return msgspec.convert(msgpack.unpackb(value), kind, builtin_types=(bytes,))
     except (ValueError, msgspec.ValidationError) as error:

@@ -1,7 +1,7 @@
 """Lets a thread read cold data without waiting for one page after another (decision 0102)."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ..messages.history import NotInMemory
 from ..platforms.pages import is_in_memory, start_reading, wait_for_reading
@@ -22,8 +22,6 @@ ADJACENT_PAGES_MIN, READ_AHEAD_BYTES = 32, 1_048_576
 
 LEVELS_MAX = 4
 """For how many levels of a B-tree a waiting lookup reads pages in parallel."""
-
-T = TypeVar("T")
 
 
 class Attachable(Protocol):
@@ -59,7 +57,7 @@ class PageCache:
     def attach(self, state: Attachable) -> None:
         state.read_through(self if self.is_cold else None)
 
-    def without_waiting(self, read: Callable[[], T]) -> T:
+    def without_waiting[T](self, read: Callable[[], T]) -> T:
         self.may_wait = False
         try:
             return read()

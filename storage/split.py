@@ -12,7 +12,7 @@ After a crash, an unfinished copy is discarded and starts again.
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ..messages.history import KeyRange, Record
 from ..messages.local import (
@@ -73,13 +73,10 @@ class CopyableState(Protocol):
         """Open a read-only view of the region's keys on disk, without unflushed writes."""
 
 
-S_co = TypeVar("S_co", bound=CopyableState, covariant=True)
-
-
-class PeerStates(Protocol[S_co]):
+class PeerStates[S: CopyableState](Protocol):
     """Creates and deletes the on-disk key-value stores of a node's region replicas."""
 
-    def create(self, region: int, peer: int, /) -> S_co:
+    def create(self, region: int, peer: int, /) -> S:
         """Create and open an empty key-value store for a replica, or raise `OutOfSpace`."""
 
     def is_open(self, peer: int, /) -> bool:
@@ -107,7 +104,7 @@ class _Source:
         return self.unread is not None or bool(self.changed)
 
 
-class StateCopy(Generic[S_co]):
+class StateCopy[S: CopyableState]:
     """Copies the keys of one or two parents to their children, a batch at a time.
 
     Attributes:
@@ -119,12 +116,12 @@ class StateCopy(Generic[S_co]):
         self,
         parents: tuple[ParentCopy, ...],
         states: Mapping[int, CopyableState],
-        peers: PeerStates[S_co],
+        peers: PeerStates[S],
         children: tuple[ChildCopy, ...],
     ) -> None:
         self.region = parents[0].region
         self.parents = parents
-        self.states: dict[int, S_co] = {}
+        self.states: dict[int, S] = {}
         self.is_done = False
         self._sources = {region: _Source(states[region], shift) for region, shift in parents}
         self._peers = peers

@@ -9,7 +9,7 @@ It uses no sockets, so the simulator can run the same code.
 
 import math
 from collections.abc import Callable, Mapping
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ..messages.client import Durations
 from ..messages.history import CorruptRecord
@@ -108,11 +108,7 @@ class Stager(Protocol):
         """
 
 
-T = TypeVar("T")
-StateT = TypeVar("StateT", bound=State)
-
-
-class StateWriter(Generic[StateT]):
+class StateWriter[StateT: State]:
     """Does the state machines' disk I/O: flushes memtables, and reads and stores snapshots.
 
     It handles one request at a time. A "state" is the on-disk key-value store of one replica.
@@ -221,7 +217,7 @@ class StateWriter(Generic[StateT]):
         self.verification.step()
         return []
 
-    def _guarded(
+    def _guarded[T](
         self, region: int, action: Callable[[T], list[FromStateWriter]], argument: T
     ) -> list[FromStateWriter]:
         """Call `action(argument)`. Return `StateDamaged` if the region's state is corrupt.

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from ..client import AsyncClerk, BatchFailed, Clerk, KvorumError, LockTimeout, op
 from ..client.recipes.common import LeaseHolder
@@ -12,8 +12,6 @@ from ..jobs import AsyncJob, AsyncQueue, AsyncRun, AsyncScheduler, Job, Queue, R
 from .child_jobs import ChildJob, child_handler, lease_of
 from .clients import Client, to_request
 from .history import RECIPES
-
-T = TypeVar("T")
 
 Holder = LeaseHolder[Any]
 AnyQueue = AsyncQueue[str] | Queue[str]
@@ -222,7 +220,7 @@ async def _write_fenced(client: Client, holder: Holder, **fields: Any) -> None: 
         call.succeeded = result.succeeded
 
 
-async def _in_time(waiting: Awaitable[T]) -> T | None:
+async def _in_time[T](waiting: Awaitable[T]) -> T | None:
     """Return None if a recipe gives up waiting, as opposed to one of its requests timing out."""
     try:
         return await waiting

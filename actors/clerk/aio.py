@@ -11,7 +11,7 @@ from asyncio import AbstractEventLoop, Future, TimerHandle, get_running_loop
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ...concurrency.forks import Process, abandon, after_fork, current_process
 from ...kv.clerk.admin import NodeRequest
@@ -27,7 +27,6 @@ from .connections import AnyRequest, Connections, ErrorFactory, Target, check_pu
 
 TIMER_S_MIN = 0.001
 
-T = TypeVar("T")
 
 AsyncPendingCall = Future
 
@@ -62,7 +61,7 @@ class AsyncTransport:
         """The object that routes and retries requests, or None if no request has been made yet."""
         return self._latest.core if self._latest else None
 
-    def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
+    def submit[T](self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         """Queue a request for sending, and return a future for its result.
 
         The request may be executed even if the future is cancelled.
@@ -72,14 +71,14 @@ class AsyncTransport:
 
     call = start = observe = submit
 
-    def wait(self, call: Future[T]) -> Future[T]:
+    def wait[T](self, call: Future[T]) -> Future[T]:
         """Return the future unchanged, for the caller to await.
 
         This method exists so that the async and the blocking transport have the same interface.
         """
         return call
 
-    def open(self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
+    def open[T](self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
         """Open a watch's stream.
 
         Returns:
@@ -149,14 +148,14 @@ class AsyncRunner:
         self._make_error = make_error
         self._is_closed = False
 
-    def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
+    def submit[T](self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         future: Future[T] = self.loop.create_future()
         self.core.submit((future, request), request, monotonic(), self._timeout)
         if self not in self._batcher.scheduled:
             self._batcher.schedule(self)
         return future
 
-    def open(self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
+    def open[T](self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
         future: Future[T] = self.loop.create_future()
         read = self.core.submit((future, request), request, monotonic(), self._timeout, stream)
         assert read is not None

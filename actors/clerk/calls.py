@@ -10,7 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from ...concurrency.relay import Relay
 from ...concurrency.threads import start_thread
@@ -21,10 +21,8 @@ from ...kv.clerk.outcomes import Ok
 FUTURE_LOCK_S = 0.1
 """A thread that holds a future's lock for longer than this has probably been interrupted."""
 
-T = TypeVar("T")
 
-
-class PendingCall(Generic[T]):
+class PendingCall[T]:
     """The pending result of a call. Like a Future, but about ten times cheaper."""
 
     __slots__ = ("_outcome", "_ready", "request")
@@ -60,7 +58,7 @@ class PendingCall(Generic[T]):
         return f"<PendingCall {'done' if self.done() else 'pending'}>"
 
 
-class ObservedCall(PendingCall[T]):
+class ObservedCall[T](PendingCall[T]):
     """A call of a watch or a lease, with those methods of a Future that they need.
 
     A real Future takes a lock in each method, and swallows an exception that interrupts a callback.
@@ -101,7 +99,7 @@ class ObservedCall(PendingCall[T]):
         callback(self)
 
 
-class FutureCall(Future[T]):
+class FutureCall[T](Future[T]):
     """The future that `Clerk.submit` returns. It cannot be cancelled."""
 
     def __init__(self, request: Request[T], relay: Relay) -> None:

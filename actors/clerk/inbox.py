@@ -4,11 +4,8 @@ import os
 import weakref
 from collections import deque
 from collections.abc import Iterator
-from typing import Generic, TypeVar
 
 from ...concurrency.forks import Process, current_process
-
-M = TypeVar("M")
 
 
 class _Pipe:
@@ -26,7 +23,7 @@ def _close(descriptor: int, owner: Process) -> None:
         os.close(descriptor)
 
 
-class Inbox(Generic[M]):
+class Inbox[M]:
     """Passes messages from any thread or signal handler to a receiver that sleeps in `poll`.
 
     A sender wakes the receiver through a pipe. That is a system call, so only the first sender

@@ -17,7 +17,7 @@ import weakref
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import zmq
 
@@ -53,7 +53,6 @@ CLOSE_S = 5.0
 SLEEP_S_MAX = 3_600.0
 """The longest that the actor sleeps at a time, because `poll` refuses very long timeouts."""
 
-T = TypeVar("T")
 
 ActorFactory = Callable[[Target, float, ErrorFactory], "ClerkActor"]
 
@@ -94,11 +93,11 @@ class Transport:
         """The object that routes and retries requests, or None if none has been sent yet."""
         return self._latest.core if self._latest else None
 
-    def call(self, request: Request[T] | NodeRequest[T]) -> T:
+    def call[T](self, request: Request[T] | NodeRequest[T]) -> T:
         """Send a request and wait for its result."""
         return self.start(request).result()
 
-    def start(self, request: Request[T] | NodeRequest[T]) -> PendingCall[T]:
+    def start[T](self, request: Request[T] | NodeRequest[T]) -> PendingCall[T]:
         """Send a request without waiting for it."""
         actor = self._current_actor(request)
         actor.check_may_block()
@@ -106,25 +105,25 @@ class Transport:
         actor.submit(call)
         return call
 
-    def wait(self, call: PendingCall[T]) -> T:
+    def wait[T](self, call: PendingCall[T]) -> T:
         """Wait for a request that was sent earlier, and return its result or raise its error."""
         return call.result()
 
-    def submit(self, request: Request[T]) -> Future[T]:
+    def submit[T](self, request: Request[T]) -> Future[T]:
         """Send a request, and return a future for its result."""
         actor = self._current_actor(request)
         future = FutureCall(request, actor.futures)
         actor.submit(future)
         return future
 
-    def observe(self, request: Request[T]) -> ObservedCall[T]:
+    def observe[T](self, request: Request[T]) -> ObservedCall[T]:
         """Send a request, and return a call that reports its completion on the actor's thread."""
         actor = self._current_actor(request)
         call = ObservedCall(request, actor.cancel)
         actor.submit(call)
         return call
 
-    def open(
+    def open[T](
         self, request: Request[T], stream: Stream
     ) -> tuple[ObservedCall[T], Callable[[], None]]:
         """Open a watch's stream; see `AsyncTransport.open`."""

@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 
@@ -24,7 +23,6 @@ ENVIRONMENT = {name: os.environ[name] for name in os.environ if name != "PYTHOND
 """The environment of child processes. Bytecode caching is enabled, as it is for users."""
 
 Command = list[str]
-T = TypeVar("T")
 
 
 class SystemFailed(SystemExit):
@@ -70,7 +68,7 @@ def disk_bytes(directory: Path) -> int:
     return blocks * 512
 
 
-def until(
+def until[T](
     poll: Callable[[], T | None], what: str, timeout_s: float = START_S, poll_s: float = POLL_S
 ) -> T:
     """Call `poll` until it returns a true value, and return that value.

@@ -7,7 +7,7 @@ import click
 
 from ...client import Clerk, Consistency, Item, Request, SortOrder, op
 from ...kv.clerk.op.values import encode_key, key_range
-from ..commands import F, combine
+from ..commands import combine
 from .session import BYTES
 
 KeyRange = tuple[bytes, bytes]
@@ -26,7 +26,7 @@ class AliasedChoice(click.Choice[str]):
         return super().convert(self._aliases.get(value.lower(), value), param, ctx)
 
 
-def _revision_option(*names: str, description: str) -> Callable[[F], F]:
+def _revision_option[F: Callable[..., Any]](*names: str, description: str) -> Callable[[F], F]:
     return click.option(*names, type=click.IntRange(0), default=0, metavar="N", help=description)
 
 

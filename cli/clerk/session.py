@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import wraps
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import click
 from click.core import ParameterSource
@@ -31,8 +31,6 @@ from ..files import config_and_data_options
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, wants_json
 from .output import Result
-
-T = TypeVar("T")
 
 BYTES = click.types.FuncParamType(os.fsencode)
 """The click type of keys and values: exactly the bytes that the shell passed."""
@@ -92,7 +90,7 @@ class CliSession(NamedTuple):
             raise ValueError(f"{name} cannot be used in a transaction")
         return self.connection
 
-    def execute(self, request: Request[T], render: Callable[[T, int], Result]) -> None:
+    def execute[T](self, request: Request[T], render: Callable[[T, int], Result]) -> None:
         """Send a request and print its result, or add it to the enclosing transaction."""
         if self.branch is None:
             revision, result = self.connection.call(op.with_revision(request))

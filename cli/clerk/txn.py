@@ -8,7 +8,6 @@ import sys
 from collections.abc import Callable, Iterator
 from operator import eq, gt, lt, ne
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -19,8 +18,6 @@ from ..files import FILE, STANDARD_STREAM
 from ..output import ExitCode, warn
 from .output import encode_json, write_line
 from .session import WRITE_EXIT_CODES, CliSession, Operation, pass_session
-
-T = TypeVar("T")
 
 TARGETS = {
     **dict.fromkeys(("value", "val"), op.value),
@@ -139,7 +136,7 @@ def _read_transaction(
     return compares, then, otherwise
 
 
-def _read_section(lines: NumberedLines, parse: Callable[[str], T], prompt: str) -> list[T]:
+def _read_section[T](lines: NumberedLines, parse: Callable[[str], T], prompt: str) -> list[T]:
     """Parse one section of a transaction, which ends at the next empty line.
 
     If `prompt` is set, the input is interactive, so an invalid line only prints a warning.

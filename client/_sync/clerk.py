@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Literal, Self, SupportsIndex, TypeVar, Unpack, overload
+from typing import Any, Literal, Self, SupportsIndex, Unpack, overload
 
 from ...actors.clerk.threaded import PendingCall, Transport
 from ...kv.clerk import op
@@ -19,7 +19,6 @@ from ...kv.clerk.op.values import (
     UNSET,
     Codec,
     Unset,
-    V,
     consistency_code,
     decode_value,
     encode_key,
@@ -53,8 +52,6 @@ from ..watch import Watch
 from .link import Link, drive, perform
 from .txn import Transaction
 
-T = TypeVar("T")
-
 IN_FLIGHT_MAX = 16_384
 """The maximum number of unfinished requests in one batch or pipeline."""
 
@@ -62,7 +59,7 @@ TRANSACT_BACKOFF_S = 0.002
 """The backoff step of `transact`: after the nth conflict, it waits up to n times this long."""
 
 
-class Clerk(BaseClerk[Transport, V]):
+class Clerk[V = bytes](BaseClerk[Transport, V]):
     """A client for a Kvorum cluster.
 
     Examples:
@@ -178,8 +175,8 @@ class Clerk(BaseClerk[Transport, V]):
     @overload
     def get(self, key: Text, **options: Unpack[GetOptions]) -> V | None: ...
     @overload
-    def get(self, key: Text, default: T, **options: Unpack[GetOptions]) -> V | T: ...
-    def get(  # type: ignore[misc]  # mypy ignores that `self` fixes V
+    def get[T](self, key: Text, default: T, **options: Unpack[GetOptions]) -> V | T: ...
+    def get[T](  # type: ignore[misc]  # mypy ignores that `self` fixes V
         self,
         key: Text,
         default: T | Unset = UNSET,
@@ -496,7 +493,7 @@ class Clerk(BaseClerk[Transport, V]):
     @overload
     def get_many(self, keys: Iterable[Text], **options: Unpack[ReadOptions]) -> list[V | None]: ...
     @overload
-    def get_many(
+    def get_many[T](
         self, keys: Iterable[Text], default: T, **options: Unpack[ReadOptions]
     ) -> list[V | T]: ...
     def get_many(
@@ -704,7 +701,7 @@ class Clerk(BaseClerk[Transport, V]):
         )
         return self._call(request) if revision else self._read_latest(request)
 
-    def _read_latest(self, request: Request[T]) -> T:
+    def _read_latest[T](self, request: Request[T]) -> T:
         """Repeat a long read as a log entry if writes have overtaken it, as `txn` does."""
         try:
             return self._call(request)
@@ -766,7 +763,7 @@ class Clerk(BaseClerk[Transport, V]):
             self._transport, TxnBuffer(timeout, self._sharding_of), self._space, self._codec
         )
 
-    def transact(
+    def transact[T](
         self,
         function: Callable[[Transaction[V]], T],
         *,
@@ -1124,7 +1121,7 @@ class Clerk(BaseClerk[Transport, V]):
     @overload
     def with_codec(self, codec: Literal["json", "msgpack"]) -> Clerk[Any]: ...
     @overload
-    def with_codec(self, codec: Codec[T]) -> Clerk[T]: ...
+    def with_codec[T](self, codec: Codec[T]) -> Clerk[T]: ...
     def with_codec(self, codec: str | Codec[Any]) -> Clerk[Any]:
         """Return a client that encodes values with another codec and shares these connections.
 
@@ -1151,7 +1148,7 @@ class Clerk(BaseClerk[Transport, V]):
 
     # Requests built with `op`
 
-    def call(self, request: Request[T]) -> T:
+    def call[T](self, request: Request[T]) -> T:
         """Execute a request built with the `op` module, and return its result.
 
         Examples:
@@ -1160,7 +1157,7 @@ class Clerk(BaseClerk[Transport, V]):
         check_request(request)
         return self._call(request)
 
-    def submit(self, request: Request[T]) -> Future[T]:
+    def submit[T](self, request: Request[T]) -> Future[T]:
         """Send a request built with the `op` module, and return a future for its result.
 
         Writes are applied in the order of submission, but a read may overtake an unfinished write.
@@ -1226,17 +1223,17 @@ class Clerk(BaseClerk[Transport, V]):
         """Return whether a key exists, like `exists`."""
         return self.exists(key)
 
-    def _call(self, request: Request[T]) -> T:
+    def _call[T](self, request: Request[T]) -> T:
         return self._transport.call(bind(request, self._space, self._codec))
 
-    def _start(self, request: Request[T]) -> PendingCall[T] | KvorumError:
+    def _start[T](self, request: Request[T]) -> PendingCall[T] | KvorumError:
         try:
             return self._transport.start(request)
         except KvorumError as error:
             return error
 
 
-def _run_function(function: Callable[[Transaction[V]], T], transaction: Transaction[V]) -> T:
+def _run_function[V, T](function: Callable[[Transaction[V]], T], transaction: Transaction[V]) -> T:
     returned = function(transaction)
     result = returned
     check_has_run(result, "the function of transact")
@@ -1253,7 +1250,7 @@ class Pipeline(BasePipeline[Transport]):
 
     _calls: deque[PendingCall[Any]]
 
-    def submit(self, request: Request[T]) -> PendingCall[T]:
+    def submit[T](self, request: Request[T]) -> PendingCall[T]:
         """Send a request without waiting for its result. Blocks while too many are in flight.
 
         Returns:

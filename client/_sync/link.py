@@ -4,7 +4,7 @@
 import time
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ...actors.clerk.connections import Target
 from ...actors.clerk.threaded import Transport
@@ -12,9 +12,6 @@ from ..base import BaseLink, Linked
 from ..errors import KvorumError, NotApplied, make_error
 from ..lease import LeaseKeeper
 from ..procedures import ClientProcedure, Sleep
-
-S = TypeVar("S")
-T = TypeVar("T")
 
 
 class Link(BaseLink[Transport]):
@@ -27,13 +24,13 @@ class Link(BaseLink[Transport]):
         self.lease_keeper = LeaseKeeper(self.transport)
 
 
-def perform(client: Linked[Transport], procedure: ClientProcedure[T]) -> T:
+def perform[T](client: Linked[Transport], procedure: ClientProcedure[T]) -> T:
     """Run a procedure with a clerk or its `admin`, and return the result."""
     transport = client._transport  # noqa: SLF001 - not for applications
     return drive(procedure, partial(_take_action, transport))
 
 
-def drive(procedure: Generator[S, Any, T], take: Callable[[S], object]) -> T:
+def drive[S, T](procedure: Generator[S, Any, T], take: Callable[[S], object]) -> T:
     """Run a procedure, passing it the result or the error of `take` for each of its actions."""
     try:
         action = next(procedure)

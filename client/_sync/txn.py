@@ -1,11 +1,11 @@
 # Generated from client/txn.py by `make generate`. Do not edit.
 """Interactive transactions: read, decide, and commit all writes or none."""
 
-from typing import Self, TypeVar, overload
+from typing import Self, overload
 
 from ...actors.clerk.threaded import Transport
 from ...kv.clerk.op import Text
-from ...kv.clerk.op.values import UNSET, Unset, V, decode_value, encode_key
+from ...kv.clerk.op.values import UNSET, Unset, decode_value, encode_key
 from ...kv.clerk.outcomes import rejected
 from ...kv.clerk.txn_buffer import RequestProcedure
 from ...kv.commands.command import Rejected
@@ -15,10 +15,8 @@ from ..base import BaseTransaction
 from ..errors import Compacted, Conflict, KvorumError, OutcomeUnknown, TooLarge, make_error
 from .link import drive
 
-T = TypeVar("T")
 
-
-class Transaction(BaseTransaction[Transport, V]):
+class Transaction[V = bytes](BaseTransaction[Transport, V]):
     """An optimistic transaction; see `Clerk.transact` and `Clerk.transaction`.
 
     Reads see the transaction's own writes. Writes are buffered until the
@@ -36,8 +34,8 @@ class Transaction(BaseTransaction[Transport, V]):
     @overload
     def get(self, key: Text) -> V | None: ...
     @overload
-    def get(self, key: Text, default: T) -> V | T: ...
-    def get(self, key: Text, default: T | Unset = UNSET) -> V | T | None:  # type: ignore[misc]
+    def get[T](self, key: Text, default: T) -> V | T: ...
+    def get[T](self, key: Text, default: T | Unset = UNSET) -> V | T | None:  # type: ignore[misc]
         """Return a key's value. A missing key yields `default`, or the codec's empty value.
 
         Raises:
@@ -120,11 +118,11 @@ class Transaction(BaseTransaction[Transport, V]):
         except Compacted:
             return False
 
-    def _run(self, procedure: RequestProcedure[T]) -> T:
+    def _run[T](self, procedure: RequestProcedure[T]) -> T:
         self._check_open()
         return self._drive(procedure)
 
-    def _drive(self, procedure: RequestProcedure[T]) -> T:
+    def _drive[T](self, procedure: RequestProcedure[T]) -> T:
         try:
             return drive(procedure, self._transport.call)
         except Rejected as error:

@@ -7,7 +7,7 @@ import logging
 import secrets
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
@@ -24,8 +24,6 @@ from ..errors import NoSuchSpace, OutcomeUnknown
 from ..procedures import POLL_S, ClientProcedure, Sleep, after_acceptance, call
 from .nodes import known_members, read_statuses
 from .status import leadership
-
-T = TypeVar("T")
 
 logger = logging.getLogger("kvorum")
 
@@ -248,7 +246,7 @@ def update_role(role: str, update: Callable[[Permissions], Permissions]) -> Clie
     yield from _update_role(role, update)
 
 
-def _change_users(request: Request[T]) -> ClientProcedure[T]:
+def _change_users[T](request: Request[T]) -> ClientProcedure[T]:
     """Execute a request that changes users, roles or the authentication setting.
 
     If a sharded keyspace exists, every node checks permissions itself, so this waits for all
@@ -368,7 +366,7 @@ def _update(key: bytes, replace: Callable[[bytes | None], bytes | None]) -> Clie
             return
 
 
-def _call_users(request: Request[T]) -> ClientProcedure[T]:
+def _call_users[T](request: Request[T]) -> ClientProcedure[T]:
     return call(bind(request, USERS, BYTES))
 
 

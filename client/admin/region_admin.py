@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
-from typing import TypeVar
 
 from ...kv.clerk.op import Consistency, Request, Text
 from ...kv.clerk.op.admin import list_regions
@@ -32,8 +31,6 @@ from .region_info import (
 )
 from .status import draining_nodes
 
-T = TypeVar("T")
-
 REGION_TIMEOUT_S = 600.0
 """The default timeout for a change. Without a timeout, how long it may make no progress."""
 
@@ -55,7 +52,7 @@ class _Change:
         self._wait = ProgressWait(None if timeout is None else to_seconds(timeout, "timeout"))
         self._polled_at = monotonic()
 
-    def request(self, request: Request[T]) -> ClientProcedure[T]:
+    def request[T](self, request: Request[T]) -> ClientProcedure[T]:
         """Send a request, and repeat it while the region is busy with another change."""
         while True:
             try:

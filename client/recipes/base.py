@@ -2,13 +2,13 @@
 
 import math
 from collections.abc import Callable, Iterable
-from typing import Any, Literal, Protocol, TypeVar
+from typing import Any, Literal, Protocol
 
 from ...actors.clerk.connections import Target
 from ...concurrency.groups import AsyncGroup
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
-from ...kv.clerk.op.values import Codec, V
+from ...kv.clerk.op.values import Codec
 from ...kv.commands.transaction import Compare
 from ...messages.regions import Sharding
 from ...platforms.clocks import continuous_time
@@ -20,10 +20,8 @@ from ..watch import AsyncWatch
 from .common import deadline_after
 from .deadline import Deadline
 
-T = TypeVar("T")
 
-
-class AsyncClerkLike(Protocol[V]):
+class AsyncClerkLike[V = bytes](Protocol):
     """The part of `AsyncClerk` that the recipes use."""
 
     _link: AsyncLink
@@ -34,7 +32,7 @@ class AsyncClerkLike(Protocol[V]):
     def target(self) -> Target: ...
     def _sharding_of(self, space: bytes) -> Sharding | None: ...
     def with_codec(self, codec: Literal["bytes"]) -> AsyncClerkLike[bytes]: ...
-    async def call(self, request: Request[T]) -> T: ...
+    async def call[T](self, request: Request[T]) -> T: ...
     async def txn(
         self, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
     ) -> op.TxnResult: ...

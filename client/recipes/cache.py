@@ -8,7 +8,6 @@ from typing import Self
 
 from ...concurrency.groups import AsyncGroup
 from ...kv.clerk.op import Text
-from ...kv.clerk.op.values import V
 from ...kv.clerk.watch import encode_cursor
 from ..errors import (
     ClerkClosed,
@@ -88,7 +87,7 @@ class _Mirror(BaseMirror):
                 self.contents.publish(positions, events)
 
 
-class AsyncCache(BaseCache[V]):
+class AsyncCache[V = bytes](BaseCache[V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading after the watch has stopped raises `ClerkClosed`, instead of

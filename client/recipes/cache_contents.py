@@ -16,7 +16,7 @@ from ...kv.clerk.op import Text
 from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.op.requests import read_changes
 from ...kv.clerk.op.results import Event, ScopedWatchResponse
-from ...kv.clerk.op.values import Codec, V, decode_value, key_range, to_bytes
+from ...kv.clerk.op.values import Codec, decode_value, key_range, to_bytes
 from ...kv.clerk.txn_buffer import RequestProcedure
 from ...kv.clerk.watch import Position
 from ...kv.commands.scan import PINNED, Scan
@@ -207,7 +207,7 @@ class BaseMirror:
             self._watch._close_from_finalizer()  # noqa: SLF001 - not for applications
 
 
-class BaseCache(ProcessLocal, Mapping[Any, V]):
+class BaseCache[V = bytes](ProcessLocal, Mapping[Any, V]):
     """The mapping interface of `Cache` and `AsyncCache`."""
 
     def __init__(self, codec: Codec[V], prefix: Text) -> None:

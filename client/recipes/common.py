@@ -2,7 +2,7 @@
 
 import math
 import secrets
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
@@ -15,10 +15,8 @@ from ..lease import BaseLease
 
 RANDOM_LEASE_BITS = 62
 
-L = TypeVar("L", bound=BaseLease)
 
-
-class LeaseHolder(ProcessLocal, Generic[L]):
+class LeaseHolder[L: BaseLease](ProcessLocal):
     """Holds one key, which is attached to a lease that is renewed in the background.
 
     Before a lock has been acquired, `lease`, `is_lost`, `check` and `fence` raise `UsageError`.

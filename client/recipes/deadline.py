@@ -1,7 +1,6 @@
 """The deadline of a call that sends several requests, and waits between them."""
 
 import math
-from typing import TypeVar
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
@@ -16,8 +15,6 @@ LEAVE_S = 0.25
 
 RETRY_S = 0.1
 """The pause before a call tries again after an error."""
-
-T = TypeVar("T")
 
 
 class Deadline:
@@ -51,7 +48,7 @@ class Deadline:
         """Let a client that has reached the cluster wait through outages, even with no timeout."""
         self._outlasts_outages = True
 
-    def limit(self, request: Request[T]) -> Request[T]:
+    def limit[T](self, request: Request[T]) -> Request[T]:
         """Make a request time out at the deadline, and no earlier."""
         if not self._outlasts_outages:
             return request

@@ -1,17 +1,16 @@
 """Leader election: a lock whose holder publishes a value."""
 
 from collections.abc import AsyncIterator
-from typing import Generic
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Text, WithRevision
-from ...kv.clerk.op.values import V, decode_value, key_range
+from ...kv.clerk.op.values import decode_value, key_range
 from ..errors import LeaseExpired
 from .base import AsyncClerkLike, check_clerk, wait_for_change
 from .lock import AsyncLock
 
 
-class AsyncElection(AsyncLock, Generic[V]):
+class AsyncElection[V = bytes](AsyncLock):
     """Elects one leader at a time among its candidates; see `AsyncClerk.election`."""
 
     def __init__(

@@ -3,13 +3,12 @@
 import secrets
 import time
 from enum import Enum, auto
-from typing import Generic
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
 from ...kv.clerk.op.values import to_milliseconds
-from ..lease import limit_in_seconds, state_of
-from .common import L, LeaseHolder, key_prefix
+from ..lease import BaseLease, limit_in_seconds, state_of
+from .common import LeaseHolder, key_prefix
 
 
 class Stage(Enum):
@@ -21,7 +20,7 @@ class Stage(Enum):
     GONE = auto()
 
 
-class Place(Generic[L]):
+class Place[L: BaseLease]:
     """A client's place in a lock's queue: a key, and the lease that it is attached to.
 
     Attributes:
@@ -59,7 +58,7 @@ class Place(Generic[L]):
         return was_alive or (self._attempts_to_leave > 1 and not self._was_lost)
 
 
-class BaseLock(LeaseHolder[L]):
+class BaseLock[L: BaseLease](LeaseHolder[L]):
     """The state of a lock, a semaphore or an election."""
 
     def __init__(

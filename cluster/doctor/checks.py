@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ... import __version__
 from ...actors.node.limits import DESCRIPTORS_MIN
@@ -39,8 +39,6 @@ from ..status.regions import LOST_QUORUM_ADVICE
 from ..status.survival import survival
 from .layout import Layout
 from .survey import NodeFacts, Survey
-
-T = TypeVar("T")
 
 GIB = 2**30
 
@@ -487,7 +485,7 @@ def _versions(survey: Survey) -> Finding:
     return finding(WARNING, detail, fix)
 
 
-def _latest(survey: Survey, read: Callable[[NodeHealth], T | None]) -> T | None:
+def _latest[T](survey: Survey, read: Callable[[NodeHealth], T | None]) -> T | None:
     """Return a value from the most up-to-date node that reports it, or None if no node does."""
     reports = [node.report for node in survey.nodes if node.report]
     reports = [report for report in reports if read(report.health) is not None]

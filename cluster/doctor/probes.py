@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from ...client import Clerk, NotApplied, Target
 from ...client._sync.link import perform
@@ -20,8 +19,6 @@ from ...messages.hello import node_of
 from ...messages.peer import Heartbeat, HeartbeatReply
 from ...net.addresses import look_up
 from ...platforms.files import sync
-
-T = TypeVar("T")
 
 PROBE_S = 1.5
 """How long a connection attempt, a series of syncs or a trace of answered heartbeats may take."""
@@ -35,7 +32,7 @@ UNANSWERED_S = 1.0
 """A follower is not blamed for the heartbeats that were sent this shortly before a trace ended."""
 
 
-def in_background(function: Callable[[], T], timeout_s: float) -> Callable[[], T | OSError]:
+def in_background[T](function: Callable[[], T], timeout_s: float) -> Callable[[], T | OSError]:
     """Start `function`, and return a function that waits for its result or its `OSError`.
 
     A hung disk or DNS server cannot be interrupted, so the thread is abandoned after `timeout_s`.

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, TypeVar, Unpack, overload
+from typing import Any, Literal, Unpack, overload
 
 from ...client import AsyncClerk, Clerk, Target
 from ...client.base import default_links
@@ -20,7 +20,7 @@ from ...config import (
     strict_yaml,  # noqa: F401 - or `open` would import it, to read the settings
 )
 from ...kv.clerk.op import Duration
-from ...kv.clerk.op.values import Codec, V
+from ...kv.clerk.op.values import Codec
 from ...platforms import check_platform
 from .opening import attach
 
@@ -29,8 +29,6 @@ TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"
 
 _URL_OR_LOGIN = re.compile(r"[A-Za-z][\w+.-]*:/|file:|[^/:]+:.*@")
 """A URL may have only one slash, because `Path` removes the second."""
-
-C = TypeVar("C", Clerk[Any], AsyncClerk[Any])
 
 
 @overload
@@ -52,7 +50,7 @@ def open(
     **options: Unpack[OpenOptions],
 ) -> Clerk[Any]: ...
 @overload
-def open(
+def open[V](
     path: str | os.PathLike[str], *, codec: Codec[V], **options: Unpack[OpenOptions]
 ) -> Clerk[V]: ...
 def open(
@@ -119,7 +117,7 @@ def open_async(
     **options: Unpack[OpenOptions],
 ) -> Opening[AsyncClerk[Any]]: ...
 @overload
-def open_async(
+def open_async[V](
     path: str | os.PathLike[str], *, codec: Codec[V], **options: Unpack[OpenOptions]
 ) -> Opening[AsyncClerk[V]]: ...
 def open_async(
@@ -148,7 +146,7 @@ def open_async(
     return Opening(open_on_thread())
 
 
-def _open(
+def _open[C: (Clerk[Any], AsyncClerk[Any])](
     clerk_type: type[C],
     path: str | os.PathLike[str],
     address: str | None,

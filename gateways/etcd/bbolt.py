@@ -7,9 +7,7 @@ per bucket. All integers are little-endian.
 import os
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import BinaryIO, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import BinaryIO, NamedTuple
 
 PAGE_BYTES = 4_096
 
@@ -191,7 +189,7 @@ class StoreReader:
             yield Row(key, value, value_start)
 
 
-def _fill_pages(elements: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
+def _fill_pages[T](elements: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
     """Divide elements into pages. One that is larger than a page gets its own."""
     page = list[T]()
     size = HEAD.size

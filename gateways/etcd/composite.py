@@ -7,13 +7,11 @@ of the same events.
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
-from typing import Any, Generic, Protocol, TypeGuard, TypeVar
+from typing import Any, Protocol, TypeGuard
 
 from google.protobuf.message import Message
 
 from ...client import Event, Item
-
-M = TypeVar("M", bound=Message)
 
 PIECE_BYTES = 131_072
 """The most bytes of a buffered response that are loaded into memory at a time for sending."""
@@ -47,7 +45,7 @@ class Spooled(Protocol):
     def __getitem__(self, part: slice) -> bytes: ...
 
 
-class Composite(Generic[M]):
+class Composite[M: Message]:
     """A serialized protobuf message whose one large field is kept as a list of separate parts.
 
     A large response can then be sent piece by piece, without joining it in memory.
@@ -109,7 +107,7 @@ Part = bytes | Spooled | Composite[Any]
 Response = Message | Composite[Any]
 
 
-def parsed(response: M | Composite[M]) -> M:
+def parsed[M: Message](response: M | Composite[M]) -> M:
     """Return a response as a protobuf object. This loads all of it into memory."""
     if isinstance(response, Composite):
         return response.message_type.FromString(response.SerializeToString())

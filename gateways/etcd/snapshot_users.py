@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import TypeVar
 
 from ...messages import access
 from ...messages.codec import CodecError
@@ -10,8 +9,6 @@ from .bbolt import Pairs
 from .protobuf import snapshotpb_pb2 as pb
 from .services.auth import ROOT, listed, to_etcd
 from .services.passwords import is_bcrypt
-
-T = TypeVar("T")
 
 
 def etcd_access(records: Mapping[bytes, bytes]) -> tuple[Mapping[bytes, Pairs], list[str]]:
@@ -53,7 +50,7 @@ def _by_name(messages: Iterable[pb.User | pb.Role]) -> list[tuple[bytes, bytes]]
     return sorted((each.name.encode(), each.SerializeToString()) for each in messages)
 
 
-def _decode(
+def _decode[T](
     records: Mapping[bytes, bytes], prefix: bytes, decode: Callable[[bytes], T]
 ) -> dict[str, T]:
     decoded = {}

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ... import __version__
 from ...client import AsyncClerk, NotApplied, PermissionDenied, RaftView, Target
@@ -43,8 +43,6 @@ TOP_ROWS = 30
 
 FRAMES_MAX = 50
 """The most updates queued for a slow browser. Beyond that, the browser has to reconnect."""
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -164,7 +162,7 @@ class LiveCluster:
         ]
         return {"items": sorted(items, key=lambda item: -int(item["clients"]))}
 
-    async def _request_all(self, request: Callable[[str], ClientProcedure[T]]) -> dict[str, T]:
+    async def _request_all[T](self, request: Callable[[str], ClientProcedure[T]]) -> dict[str, T]:
         """Send a request to every node. Nodes that fail or time out are left out.
 
         Raises:

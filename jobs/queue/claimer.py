@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ...client.clerk import AsyncClerk
 from ...client.errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
@@ -31,8 +31,6 @@ from .claims import (
 from .idleness import Cause, State, Wakeup
 from .keys import TIMER_MS, JobChange, Tickets
 from .surveys import Listing
-
-T = TypeVar("T")
 
 
 class _Written(NamedTuple):
@@ -294,7 +292,7 @@ class AsyncClaimer(BaseClaimer):
             return written.revision, written.results
         return revision, transaction.results
 
-    async def _call(self, request: Request[T]) -> T:
+    async def _call[T](self, request: Request[T]) -> T:
         return await self._clerk.call(self._deadline.limit(request) if self._deadline else request)
 
     async def _write(self, build: Callable[..., list[Request[Any]]]) -> _Written:

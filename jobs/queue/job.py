@@ -1,14 +1,14 @@
 """A job of a queue, as the application sees it."""
 
 from collections.abc import Sequence
-from typing import Any, Generic, Protocol, Self
+from typing import Any, Protocol, Self
 
 from ...client.errors import LeaseExpired
 from ...client.hints import ProcessLocal
 from ...kv.clerk import op
 from ...kv.clerk.interruptions import is_interruption
 from ...kv.clerk.op import Request
-from ...kv.clerk.op.values import Codec, V, decode_value
+from ...kv.clerk.op.values import Codec, decode_value
 from ...kv.commands.transaction import Compare
 from ..error_text import describe_failure
 from .claims import ClaimedJob
@@ -27,7 +27,7 @@ class AsyncAttemptLike(Protocol):
     async def leave_block(self, error: str | None, *, is_interrupt: bool) -> None: ...
 
 
-class AsyncJob(ProcessLocal, Generic[V]):
+class AsyncJob[V = bytes](ProcessLocal):
     """A job that this worker has claimed from a queue.
 
     Use it in an `async with` block. The job is completed if the block ends normally. The attempt

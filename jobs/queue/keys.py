@@ -26,13 +26,13 @@ import random
 import re
 from collections.abc import Iterable, Sequence
 from itertools import count
-from typing import Any, Generic, NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 from ...client.functions import check_blocking
 from ...kv.clerk import op
 from ...kv.clerk.interruptions import is_interruption
 from ...kv.clerk.op import Duration, Item, Request
-from ...kv.clerk.op.values import V, key_range, to_milliseconds, to_seconds
+from ...kv.clerk.op.values import key_range, to_milliseconds, to_seconds
 from ...kv.commands.command import Bound, Key, Value
 from ...kv.commands.put import KEEP_EARLIER, PutWithOptions
 from ...kv.commands.sequences import (
@@ -103,7 +103,7 @@ class QueueCounts(NamedTuple):
     dead: int
 
 
-class DeadLetter(NamedTuple, Generic[V]):
+class DeadLetter[V = bytes](NamedTuple):
     """A job that has failed too often.
 
     Attributes:

@@ -14,7 +14,6 @@ from typing import Any, Self
 from ...client.errors import UsageError
 from ...concurrency.forks import current_process
 from ...kv.clerk.op import Duration, Request
-from ...kv.clerk.op.values import V
 from ...kv.commands.transaction import Compare
 from ..error_text import describe_failure
 from ._sync.job import Job
@@ -29,7 +28,7 @@ class _Finished:
         yield from ()
 
 
-class MixedJob(Job[V]):
+class MixedJob[V = bytes](Job[V]):
     """A blocking `Job` whose methods can also be awaited."""
 
     _attempt: Any  # a blocking attempt, or a `LoopAttempt`

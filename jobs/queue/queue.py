@@ -6,7 +6,7 @@ import logging
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Generic, Literal, Self, TypedDict, Unpack, overload
+from typing import Any, Literal, Self, TypedDict, Unpack, overload
 
 from ...client.clerk import AsyncClerk
 from ...client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
@@ -17,7 +17,7 @@ from ...client.recipes.deadline import LEAVE_S, RETRY_S, Deadline
 from ...client.txn import AsyncTransaction
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
-from ...kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
+from ...kv.clerk.op.values import decode_value, key_range, to_milliseconds, to_seconds
 from ...kv.commands.command import Bound
 from ...kv.commands.sequences import DeleteFirst
 from ..common import check_limits
@@ -47,7 +47,7 @@ class _WorkArguments(TypedDict, total=False):
     max_jobs_per_child: int | None
 
 
-class AsyncQueue(Generic[V]):
+class AsyncQueue[V = bytes]:
     """A durable job queue, first in, first out. Its options matter only where jobs are taken.
 
     Iterating over the queue claims one job at a time, and waits whenever none is available.

@@ -5,7 +5,7 @@ import logging
 from collections.abc import Callable
 from datetime import tzinfo
 from functools import partial
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from ...client.clerk import AsyncClerk
 from ...client.errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
@@ -28,8 +28,6 @@ from .runs import AsyncJobRunner
 from .schedules import Cron, Interval, Schedule
 
 logger = logging.getLogger("kvorum")
-
-F = TypeVar("F", bound=Callable[..., object])
 
 
 class AsyncScheduler(ProcessLocal):
@@ -71,7 +69,7 @@ class AsyncScheduler(ProcessLocal):
         """Whether the scheduler claims firings in this process."""
         return self._runner is not None and not self._runner.is_stopping
 
-    def cron(  # noqa: PLR0913
+    def cron[F: Callable[..., object]](  # noqa: PLR0913
         self,
         expression: str,
         *,
@@ -113,7 +111,7 @@ class AsyncScheduler(ProcessLocal):
         options = Options(attempts, overlap, coalesce, time_limit, processes)
         return self._decorator(name, Cron(expression, timezone), options)
 
-    def every(
+    def every[F: Callable[..., object]](
         self,
         interval: op.Duration,
         *,
@@ -237,7 +235,7 @@ class AsyncScheduler(ProcessLocal):
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name!r} jobs={len(self._jobs)}>"
 
-    def _decorator(
+    def _decorator[F: Callable[..., object]](
         self, name: str | None, schedule: Schedule, options: Options
     ) -> Callable[[F], F]:
         check_limits(self._ttl, options.max_attempts, options.time_limit)

@@ -13,7 +13,7 @@ that it cannot verify, and meanwhile denies the request. That denial is ignored.
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Generic, NamedTuple, TypeVar, cast
+from typing import NamedTuple, cast
 
 from ...messages.client import (
     VERSION,
@@ -30,8 +30,6 @@ from .addresses import AddressBook, Outgoing
 from .op.values import Duration
 from .outcomes import NEVER, Completion, Failed, Ok, Token, rejected
 
-T = TypeVar("T")
-
 RETRY_S = 0.05
 """How long to wait before resending to a node that was unreachable."""
 
@@ -45,7 +43,7 @@ LoginBuilder = Callable[[int], Login]
 """Builds a client's Login, given the request ID."""
 
 
-class NodeRequest(NamedTuple, Generic[T]):
+class NodeRequest[T](NamedTuple):
     """A request that only the node at `endpoint` can answer, such as a status request."""
 
     endpoint: str
@@ -82,7 +80,7 @@ class NodeCalls:
         self._addresses = addresses
         self._timed_out: set[str] = set()
 
-    def submit(self, token: Token, request: NodeRequest[T], deadline: float) -> None:
+    def submit[T](self, token: Token, request: NodeRequest[T], deadline: float) -> None:
         self._request_id += 1
         message = request.build(self._request_id)
         login = request.login(self._request_id) if request.login else None

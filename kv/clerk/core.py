@@ -12,7 +12,7 @@ outcome wraps the token on the way down: `ShardedCalls` in a `RoutedCall`, and t
 from collections.abc import Iterable
 from functools import lru_cache
 from random import Random
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ...messages.access import Credentials
 from ...messages.client import (
@@ -53,8 +53,6 @@ from .sharded.shard_keys import named_space
 from .sharded.two_phase_commit import Send
 from .stream import Stream
 from .subscriptions import CHECK_INTERVAL_S
-
-T = TypeVar("T")
 
 ID_BITS = 41
 """Each session has its own range of 2**ID_BITS request IDs.
@@ -199,7 +197,7 @@ class ClerkCore:
 
     # Submitting calls
 
-    def submit(
+    def submit[T](
         self,
         token: Token,
         request: Request[T] | NodeRequest[T],
@@ -368,7 +366,7 @@ class ClerkCore:
         keys = SessionKey(region), SessionKey(region, is_two_phase=True)
         return [key for key in keys if key in self._sessions]
 
-    def request(self, token: Token, request: NodeRequest[T], deadline: float) -> None:
+    def request[T](self, token: Token, request: NodeRequest[T], deadline: float) -> None:
         """Submit a request for one specific node."""
         self._node_calls.submit(token, request, deadline)
 

@@ -10,7 +10,7 @@ A response has a bounded size. When a result is larger, the client fetches the r
 """
 
 from collections.abc import Generator
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -36,9 +36,7 @@ from .op import Request
 from .outcomes import Ok, Outcome, Token, Unknown
 from .reads import ReadCall
 
-T = TypeVar("T")
-
-FollowUpReads = Generator[Command, Any, T]
+type FollowUpReads[T] = Generator[Command, Any, T]
 """A generator that fetches the missing parts of a result, and returns the complete one, a T.
 
 It yields read commands. The caller runs each command and sends its result to the generator.

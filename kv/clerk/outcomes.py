@@ -2,12 +2,10 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
-
-T = TypeVar("T")
 
 NEVER = float("inf")
 
@@ -25,7 +23,7 @@ new_ok: Callable[[tuple[Any, int]], Ok] = partial(tuple.__new__, Ok)
 """Converts (value, revision) to an `Ok`, in a third of the time that calling the class takes."""
 
 
-class Scoped(NamedTuple, Generic[T]):
+class Scoped[T](NamedTuple):
     """The value of a scan or a watch of several shard keys, which one region has served.
 
     The result and its revision cover only `scope`, the part of the range that this region holds.

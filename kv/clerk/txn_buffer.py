@@ -6,7 +6,7 @@ the condition that nothing in the read set has changed.
 """
 
 from collections.abc import Callable, Generator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.history import KeyRange, Record
@@ -23,9 +23,7 @@ from .op.pagination import Paginator
 from .op.results import ScopedPage
 from .op.values import Duration, key_range
 
-T = TypeVar("T")
-
-RequestProcedure = Generator[Request[Any], Any, T]
+type RequestProcedure[T] = Generator[Request[Any], Any, T]
 """A generator that performs one transaction operation without I/O, and returns its result, a T.
 
 It yields requests. The caller runs each request and sends its result to the generator.

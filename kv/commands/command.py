@@ -10,7 +10,7 @@ each chunk. The node can then do other work before it resumes the command (decis
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from types import GeneratorType
-from typing import Any, NewType, Protocol, TypeVar
+from typing import Any, NewType, Protocol
 
 from ...messages.backup_list import BackupList
 from ...messages.errors import ErrorCode
@@ -19,9 +19,7 @@ from ...messages.meta import Alarm, BackupRecord, Space
 from ...messages.regions import RegionCatalog, ShardedSpace
 from .editors import CatalogEditor, Importer, MemberEditor
 
-T = TypeVar("T")
-
-Sliced = Generator[int, None, T]
+type Sliced[T] = Generator[int, None, T]
 """A computation that can pause, so that the node can serve other requests in between.
 
 It yields its cost since the last pause (roughly the number of keys visited), and returns a T.
@@ -413,7 +411,7 @@ def execute(command: Command, context: View) -> Sliced[Any]:
     return (yield from result) if type(result) is GeneratorType else result
 
 
-def complete(computation: Sliced[T]) -> T:
+def complete[T](computation: Sliced[T]) -> T:
     """Run a pausable computation to its end, and return its result."""
     try:
         while True:

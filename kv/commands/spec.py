@@ -7,13 +7,11 @@ feature level.
 
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ...messages.access import READ, WRITE
 from ...messages.history import KeyRange
 from .command import Command, SpaceName
-
-CommandType = TypeVar("CommandType", bound=type[Command])
 
 Condition = Callable[[Any], bool]
 """A property that depends on a command's arguments. It is called with the command."""
@@ -128,7 +126,7 @@ COMMANDS: dict[int, Spec] = {}
 OPCODES: dict[type[Command], int] = {}
 
 
-def declare(
+def declare[CommandType: type[Command]](
     opcode: int,
     kind: Kind,
     scope: Scope,

@@ -5,7 +5,6 @@ All of the controller's timers are here, and none depends on what a policy decid
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping
-from typing import Generic, TypeVar
 
 from ...messages.hello import node_of
 from ...messages.regions import (
@@ -38,10 +37,8 @@ It stays busy until it has had less than half of that load for CALM_REPORTS. Bus
 different leaders, so every change may cause a transfer.
 """
 
-K = TypeVar("K", bound=Hashable)
 
-
-class _Stopwatch(Generic[K]):
+class _Stopwatch[K: Hashable]:
     """Measures for how long one condition has held for each of several subjects."""
 
     def __init__(self) -> None:

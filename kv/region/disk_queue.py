@@ -5,7 +5,7 @@ adjacent pages that the disk reads at once.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
 
@@ -28,8 +28,6 @@ A file system with a cache of its own, such as ZFS, may ignore all of them. The 
 each attempt.
 """
 
-T = TypeVar("T")
-
 
 class PageCache(Protocol):
     """The part of a node's stored data that is in memory."""
@@ -44,7 +42,7 @@ class PageCache(Protocol):
     def wants_check(self) -> bool:
         """Return whether to check the next read of one key. While none misses, few are checked."""
 
-    def without_waiting(self, read: Callable[[], T], /) -> T:
+    def without_waiting[T](self, read: Callable[[], T], /) -> T:
         """Return `read()`, or raise `NotInMemory` instead of waiting for the disk."""
 
     def start_reading(self, extent: range, /) -> None:

@@ -2,17 +2,14 @@
 
 from bisect import bisect_left
 from collections.abc import Iterable
-from typing import Generic, TypeVar
 
 from ...messages.history import KeyRange
-
-T = TypeVar("T")
 
 PREFIX_LOOKUPS_PER_RANGE = 5
 """Checking one watched range costs about as much as looking up this many prefixes of a key."""
 
 
-class RangeIndex(Generic[T]):
+class RangeIndex[T]:
     """Holds items under key ranges, and finds the ranges that contain any of a set of keys.
 
     Ranges are indexed by their *stem*, the common prefix of their start and end. Every key in a

@@ -14,7 +14,6 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from itertools import islice
-from typing import TypeVarTuple
 
 from ...messages.access import OPERATOR, READ, USERS
 from ...messages.client import (
@@ -63,8 +62,6 @@ WATCHES_PER_STEP = 8
 
 SAMPLED_MAX, RANGES_MAX = 10_000, 100
 """`top_ranges` examines at most SAMPLED_MAX watches and returns at most RANGES_MAX ranges."""
-
-Arguments = TypeVarTuple("Arguments")
 
 
 class WatchState(Enum):
@@ -161,7 +158,7 @@ class Watches:
         self._messages: dict[bytes, list[MessageBuilder]] = {}
         self._served: dict[Hashable, WatchGroup] = {}  # by the identity that they had then
 
-    def run(self, method: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
+    def run[*Arguments](self, method: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
         """Call a method of this object. If it has a bug, fail all watches and start afresh.
 
         The index may then be half changed, so that a watch would silently miss events.

@@ -5,7 +5,7 @@ The view checks the user's permissions whenever a command accesses data.
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ...messages.access import READ, USERS, WRITE
 from ...messages.backup_list import BackupList
@@ -47,8 +47,6 @@ LAG_REVISIONS_MAX = 10**8
 
 The revisions of a region never jump, so it would wait forever and miss every change.
 """
-
-T = TypeVar("T")
 
 
 class ReadView:
@@ -142,7 +140,7 @@ class ReadView:
         self._without_waiting = without_waiting
         self.missing = ()
 
-    def read_range(self, read: Callable[[], T], no_progress: T) -> T:
+    def read_range[T](self, read: Callable[[], T], no_progress: T) -> T:
         """Return `read()`, or `no_progress` if that needs the disk and the view must avoid it."""
         if self._without_waiting is None:
             return read()

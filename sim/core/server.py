@@ -7,7 +7,7 @@ survives, and a new `SimulatedServer` starts from it.
 from collections.abc import Callable
 from functools import partial
 from random import Random
-from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
+from typing import Any, Concatenate, NamedTuple
 
 from msgspec.structs import astuple
 
@@ -26,9 +26,6 @@ from .machine import SimulatedState
 from .service import Service
 from .snapshots import SnapshotTransfers, StagedChunk
 from .writer import SimulatedWriter
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class Read(NamedTuple):
@@ -107,7 +104,7 @@ class SimulatedServer:
         self._inbox.append(message)
         self._wake()
 
-    def call(
+    def call[**P, R](
         self, event: Callable[Concatenate[Raft, P], R], *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call `event(raft, *args, **kwargs)` on this server's Raft state, and return the result.

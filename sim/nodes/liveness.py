@@ -10,7 +10,7 @@ or cut off is one problem, however many nodes and links that involves.
 
 from collections.abc import Callable, Collection, Sequence
 from itertools import product
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ...kv.clerk.outcomes import Ok, Outcome
 from ...kv.commands.command import Key, Value
@@ -77,9 +77,6 @@ class Call(Protocol):
     """A client call that the liveness check waits for."""
 
     outcome: Outcome | None
-
-
-C = TypeVar("C", bound=Call)
 
 
 def for_liveness(swarm: Swarm, plan: NodePlan) -> tuple[Swarm, NodePlan]:
@@ -219,7 +216,7 @@ class LastingFaults:
         self._timeline.note(0, "from now on:", self._faults[-1])
         self._timeline.stats[f"lasting faults: {kind}"] += 1
 
-    def require_progress(
+    def require_progress[C: Call](
         self,
         submit: Callable[[], Sequence[C]],
         regions: Callable[[], Sequence[int]],

@@ -1,15 +1,12 @@
 """A page cache that randomly lacks what a read needs, so that reads pause and overtake others."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from ...messages.history import NotInMemory
 from ..timeline import Timeline
 
 SEEDS_PER_COLD_RUN = 7
 MISS_CHANCE, ARRIVAL_CHANCE = 0.3, 0.5
-
-T = TypeVar("T")
 
 
 def has_cold_data(seed: int) -> bool:
@@ -30,7 +27,7 @@ class SimulatedPageCache:
     def wants_check(self) -> bool:
         return True
 
-    def without_waiting(self, read: Callable[[], T]) -> T:
+    def without_waiting[T](self, read: Callable[[], T]) -> T:
         if self._timeline.random.random() < MISS_CHANCE:
             self._timeline.stats["reads of cold data"] += 1
             raise NotInMemory(range(4_096))

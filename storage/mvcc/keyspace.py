@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import accumulate, islice, repeat
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from ...messages.history import (
     LATEST,
@@ -70,7 +70,6 @@ A watch on a larger range reads all changes in the keyspace and filters them.
 MIDDLE_SAMPLES = 1_000
 """How many keys of a memtable are sampled to estimate its middle key."""
 
-VersionT = TypeVar("VersionT", bound=HeadOrVersion)
 
 _value_of = attrgetter("value")
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
@@ -789,7 +788,9 @@ def _bytes_of(value: Appended | InBlob, blobs: dict[Position, bytes]) -> bytes:
     return bytes(buffer[: value.length])
 
 
-def _in_range(versions: list[VersionT], start: bytes, end: bytes) -> list[VersionT]:
+def _in_range[VersionT: HeadOrVersion](
+    versions: list[VersionT], start: bytes, end: bytes
+) -> list[VersionT]:
     if end:
         return [version for version in versions if start <= version.key < end]
     return [version for version in versions if start <= version.key] if start else versions

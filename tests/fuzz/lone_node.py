@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.kv.placement.peers import StoreSetup
 from kvorum.messages import local
@@ -20,8 +20,6 @@ from tests.kv.direct import SLICED_LIMITS
 LIMITS = SLICED_LIMITS._replace(key_bytes_max=600, slice_steps=500)
 CLIENT, SESSION, TERM = b"clerk", 1, 2
 
-T = TypeVar("T")
-
 
 class ForgetfulCache(PageCache):
     """Checks the real pages while it is cold, and also reports misses at random."""
@@ -33,7 +31,7 @@ class ForgetfulCache(PageCache):
     def wants_check(self) -> bool:
         return True
 
-    def without_waiting(self, read: Callable[[], T]) -> T:
+    def without_waiting[T](self, read: Callable[[], T]) -> T:
         if self._random.random() < 0.3:
             raise NotInMemory(range(0))
         return super().without_waiting(read)

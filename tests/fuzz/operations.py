@@ -6,7 +6,7 @@ change anything outside her permissions.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 from kvorum.kv.commands import COMMANDS, OPCODES, PART_OPCODES, TRANSACTION, is_write
 from kvorum.kv.commands.backups import Cut
@@ -38,8 +38,6 @@ from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.history import KEY, VALUE
 from kvorum.messages.local import FlushReason
 from tests.kv.conftest import NODE_INFO, Node, rows_of
-
-T = TypeVar("T")
 
 OPERATOR, EVE = b"operator", b"eve"
 SECRET = b"secret"
@@ -158,7 +156,7 @@ def execute(data: bytes) -> None:
         sequence += WriteResponse in map(type, replies)
 
 
-def _choose(choices: Iterator[int], options: Sequence[T]) -> T:
+def _choose[T](choices: Iterator[int], options: Sequence[T]) -> T:
     return options[next(choices, 0) % len(options)]
 
 

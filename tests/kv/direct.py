@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.client.errors import make_error
 from kvorum.kv.clerk import op
@@ -22,8 +22,6 @@ from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
 from kvorum.sim.nodes.store import TINY_LAYOUT, StateDisk
 from kvorum.storage.mvcc.tables import Layout
 from tests.kv.conftest import LIMITS, NODE_INFO, Node
-
-T = TypeVar("T")
 
 SERVER = NODE_INFO.endpoints[1]
 TURNS_MAX = 20_000
@@ -111,7 +109,7 @@ class DirectCluster:
         self.run_until(lambda: call.outcome is not None)
         return call.result
 
-    def call(self, request: Request[T], client: str = "main") -> T:
+    def call[T](self, request: Request[T], client: str = "main") -> T:
         """Run a request to completion."""
         result: T = self.wait(self.submit(request, client))
         return result

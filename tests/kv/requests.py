@@ -1,7 +1,6 @@
 """Runs client requests directly against the reference model."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from kvorum.kv.clerk.follow_up import follow_up
 from kvorum.kv.clerk.op import Request, put
@@ -10,10 +9,8 @@ from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode
 from kvorum.sim.invariants.model import Model
 
-T = TypeVar("T")
 
-
-def do(model: Model, request: Request[T]) -> T:
+def do[T](model: Model, request: Request[T]) -> T:
     """Execute a request and return the result that a client would get, or raise Rejected."""
     operation = encode(request.command)
     if is_write(operation):

@@ -10,12 +10,9 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 from kvorum import Clerk
 from kvorum.kv.clerk.op import Request
-
-T = TypeVar("T")
 
 TTL_S = 1.0
 """How soon others can take over from a paused or killed program."""
@@ -31,7 +28,7 @@ class FaultyClerk(Clerk):
         self._send = self._transport.call
         self._transport.call = self._counted_call  # type: ignore[assignment]
 
-    def _counted_call(self, request: Request[T]) -> T:
+    def _counted_call[T](self, request: Request[T]) -> T:
         result = self._send(request)
         if threading.current_thread() is threading.main_thread():
             self._calls -= 1

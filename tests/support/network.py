@@ -8,7 +8,7 @@ test asks for them.
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from random import Random
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from msgspec.structs import astuple
 
@@ -37,10 +37,6 @@ PAPER = RaftConfig(pre_vote=False, check_quorum=False)
 
 FIELD_DEFAULTS = {"entries": (), "membership": Membership(), "data": b""}
 """Defaults for the message fields that a test omits. Any other field defaults to 0."""
-
-M = TypeVar("M")
-R = TypeVar("R")
-P = ParamSpec("P")
 
 
 def commands(*terms: int) -> tuple[Entry, ...]:
@@ -118,7 +114,7 @@ class Server:
         self.raft = core.start(0, self.server_id, self.config, random, saved)
         self._process_ready()
 
-    def call(
+    def call[**P, R](
         self,
         event: Callable[Concatenate[Raft, P], R],
         *args: P.args,
@@ -170,7 +166,7 @@ class Server:
             self.receive(HeartbeatReply, follower, read_round=read_round or self.raft.round_number)
         return self
 
-    def sent(self, kind: type[M]) -> list[M]:
+    def sent[M](self, kind: type[M]) -> list[M]:
         """Return the messages of one type sent since the previous call, and discard the rest."""
         messages = [message for message in self.sent_messages if isinstance(message, kind)]
         self.sent_messages.clear()

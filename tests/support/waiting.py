@@ -4,17 +4,14 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 DEADLINE_S = 60.0
 """The default timeout for waits. It is generous so that a busy machine does not fail tests."""
 
 POLL_INTERVAL_S = 0.01
 
-T = TypeVar("T")
 
-
-def until(
+def until[T](
     condition: Callable[[], T],
     seconds: float = DEADLINE_S,
     what: str = "",

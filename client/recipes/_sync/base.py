@@ -3,13 +3,13 @@
 
 import math
 from collections.abc import Callable, Iterable
-from typing import Any, Literal, Protocol, TypeVar
+from typing import Any, Literal, Protocol
 
 from ....actors.clerk.connections import Target
 from ....concurrency.groups import Group
 from ....kv.clerk import op
 from ....kv.clerk.op import Request, Text
-from ....kv.clerk.op.values import Codec, V
+from ....kv.clerk.op.values import Codec
 from ....kv.commands.transaction import Compare
 from ....messages.regions import Sharding
 from ....platforms.clocks import continuous_time
@@ -21,10 +21,8 @@ from ...watch import Watch
 from ..common import deadline_after
 from ..deadline import Deadline
 
-T = TypeVar("T")
 
-
-class ClerkLike(Protocol[V]):
+class ClerkLike[V = bytes](Protocol):
     """The part of `Clerk` that the recipes use."""
 
     _link: Link
@@ -35,7 +33,7 @@ class ClerkLike(Protocol[V]):
     def target(self) -> Target: ...
     def _sharding_of(self, space: bytes) -> Sharding | None: ...
     def with_codec(self, codec: Literal["bytes"]) -> ClerkLike[bytes]: ...
-    def call(self, request: Request[T]) -> T: ...
+    def call[T](self, request: Request[T]) -> T: ...
     def txn(
         self, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
     ) -> op.TxnResult: ...

@@ -9,7 +9,6 @@ from typing import Self
 
 from ....concurrency.groups import Group
 from ....kv.clerk.op import Text
-from ....kv.clerk.op.values import V
 from ....kv.clerk.watch import encode_cursor
 from ..._sync.link import drive
 from ...errors import (
@@ -89,7 +88,7 @@ class _Mirror(BaseMirror):
                 self.contents.publish(positions, events)
 
 
-class Cache(BaseCache[V]):
+class Cache[V = bytes](BaseCache[V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading after the watch has stopped raises `ClerkClosed`, instead of

@@ -2,17 +2,16 @@
 """Leader election: a lock whose holder publishes a value."""
 
 from collections.abc import Iterator
-from typing import Generic
 
 from ....kv.clerk import op
 from ....kv.clerk.op import Item, Text, WithRevision
-from ....kv.clerk.op.values import V, decode_value, key_range
+from ....kv.clerk.op.values import decode_value, key_range
 from ...errors import LeaseExpired
 from .base import ClerkLike, check_clerk, wait_for_change
 from .lock import Lock
 
 
-class Election(Lock, Generic[V]):
+class Election[V = bytes](Lock):
     """Elects one leader at a time among its candidates; see `Clerk.election`."""
 
     def __init__(

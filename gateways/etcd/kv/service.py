@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
 from contextlib import suppress
-from typing import TypeVar
 
 from ....client import (
     Compacted,
@@ -40,8 +39,6 @@ from .responses import (
     range_response,
 )
 from .txn import Txn, count_parts, translate, translate_delete, translate_put, validate_put
-
-T = TypeVar("T")
 
 CATCH_UP_S = 1.0
 """How long a serializable read waits for a node to apply this gateway's latest write.
@@ -180,7 +177,7 @@ class KeyValueService:
         read = ranges.first_read(request, _consistency(request), count_timeout_s=timeout_s)
         return self._read(op.with_revision(read))
 
-    async def _read(self, request: Request[WithRevision[T]]) -> WithRevision[T]:
+    async def _read[T](self, request: Request[WithRevision[T]]) -> WithRevision[T]:
         clerk = self._callers.clerk
         seen = self._callers.revision if request.consistency == STALE else 0
         result = await clerk.submit(request)

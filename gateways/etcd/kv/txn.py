@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from heapq import heappop, heappush
 from operator import attrgetter, eq, gt, lt, ne
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 from msgspec import Struct
 
@@ -21,8 +21,6 @@ from ..protobuf import etcdserverpb_pb2 as pb
 from ..services import errors
 from ..services.errors import failed
 from . import ranges
-
-T = TypeVar("T")
 
 FIRST_PAGE_KEYS = 100
 """The most keys of one range that are read inside a transaction. The rest are read after it.
@@ -120,7 +118,7 @@ def translate(txn: pb.TxnRequest, ops_max: int) -> Txn:
     return translated
 
 
-def without_headroom(request: Request[T]) -> Request[T]:
+def without_headroom[T](request: Request[T]) -> Request[T]:
     """Make a full store refuse a request's puts and lease grants, as etcd does.
 
     It refuses a put without a lease anyway, unless its transaction also deletes keys.

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 import ngh2
@@ -21,8 +21,6 @@ from ..services import errors
 from ..transport.grpc import PREFIX_BYTES, framed
 from . import MigrationError
 from .source import READ_BYTES, EtcdSnapshot, OnProgress, open_snapshot
-
-M = TypeVar("M", bound=Message)
 
 CONNECT_TIMEOUT_S, TIMEOUT_S = 10.0, 60.0
 
@@ -126,12 +124,12 @@ class LiveEtcd:
             if error.reason != errors.AUTH_NOT_ENABLED.message:
                 raise
 
-    def _call(self, method: str, request: Message, response: type[M]) -> M:
+    def _call[M: Message](self, method: str, request: Message, response: type[M]) -> M:
         for message in self._stream(method, request, response):
             return message
         raise MigrationError(f"the server at {self._url} is not etcd")
 
-    def _stream(self, method: str, request: Message, response: type[M]) -> Iterator[M]:
+    def _stream[M: Message](self, method: str, request: Message, response: type[M]) -> Iterator[M]:
         body, headers = bytearray(), dict[bytes, bytes]()
         try:
             for event in self._exchange(method, request):

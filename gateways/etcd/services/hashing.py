@@ -3,12 +3,10 @@
 import asyncio
 import os
 from collections.abc import Callable, Coroutine, Hashable
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
-T = TypeVar("T")
-
-Work = Callable[[], Coroutine[None, None, T]]
+type Work[T] = Callable[[], Coroutine[None, None, T]]
 
 JOBS_MAX = min(32, (os.cpu_count() or 1) + 4)
 """How many jobs run at once. asyncio has about as many threads."""
@@ -28,7 +26,7 @@ class Hashing:
         self._turns = WeakValueDictionary[str, asyncio.Lock]()  # by connection
         self._threads = asyncio.Semaphore(JOBS_MAX)
 
-    async def run(self, connection: str, key: Hashable, work: Work[T]) -> T:
+    async def run[T](self, connection: str, key: Hashable, work: Work[T]) -> T:
         """Return the result of `work`, or of the job with the same `key` if one is running."""
         # Joining a job takes a turn too. Otherwise, a client could compare any number of guesses
         # with the password of a running login, without the nodes throttling or recording them.
@@ -41,7 +39,7 @@ class Hashing:
         await asyncio.wait([job])  # unlike `await job`, this never cancels it
         return job.result()
 
-    async def _start(self, key: Hashable, work: Work[T]) -> asyncio.Task[T]:
+    async def _start[T](self, key: Hashable, work: Work[T]) -> asyncio.Task[T]:
         await self._threads.acquire()
         if key in self._jobs_by_key:  # another connection has started it meanwhile
             self._threads.release()

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ....client.raw_watch import RawWatch
 from ....kv.clerk.op.requests import read_changes
@@ -19,8 +19,6 @@ from ..spool import Chunk, Spool
 from .callers import Callers
 from .errors import TOO_MANY_REQUESTS, failed
 from .view import ClusterView
-
-Data = TypeVar("Data", bytes, bytes | Chunk)
 
 BACKLOG_EVENTS_MAX, BACKLOG_BYTES_MAX = 1_000, 16_777_216
 """As in etcd, the events from before a watch's creation come in one response, up to these sizes."""
@@ -182,7 +180,7 @@ def _without_previous(batch: Batch, revision: int) -> Batch:
     return Batch(changes, batch.size)
 
 
-def _fragments(parts: Sequence[Data]) -> Iterator[Sequence[Data]]:
+def _fragments[Data: (bytes, bytes | Chunk)](parts: Sequence[Data]) -> Iterator[Sequence[Data]]:
     """Split events into groups of at most FRAGMENT_BYTES_MAX bytes, or of one larger part."""
     start = size = 0
     for index, length in enumerate(map(len, parts)):

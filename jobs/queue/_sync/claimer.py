@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ....client._sync.clerk import Clerk
 from ....client.errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
@@ -32,8 +32,6 @@ from ..claims import (
 from ..idleness import Cause, State, Wakeup
 from ..keys import TIMER_MS, JobChange, Tickets
 from ..surveys import Listing
-
-T = TypeVar("T")
 
 
 class _Written(NamedTuple):
@@ -295,7 +293,7 @@ class Claimer(BaseClaimer):
             return written.revision, written.results
         return revision, transaction.results
 
-    def _call(self, request: Request[T]) -> T:
+    def _call[T](self, request: Request[T]) -> T:
         return self._clerk.call(self._deadline.limit(request) if self._deadline else request)
 
     def _write(self, build: Callable[..., list[Request[Any]]]) -> _Written:

@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Generic, Literal, Self, TypedDict, Unpack, overload
+from typing import Any, Literal, Self, TypedDict, Unpack, overload
 
 from ....client._sync.clerk import Clerk
 from ....client._sync.txn import Transaction
@@ -18,7 +18,7 @@ from ....client.recipes.common import check_count, key_prefix
 from ....client.recipes.deadline import LEAVE_S, RETRY_S, Deadline
 from ....kv.clerk import op
 from ....kv.clerk.op import Item, Request, Text
-from ....kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
+from ....kv.clerk.op.values import decode_value, key_range, to_milliseconds, to_seconds
 from ....kv.commands.command import Bound
 from ....kv.commands.sequences import DeleteFirst
 from ..._sync.reads import read_clock, read_together
@@ -47,7 +47,7 @@ class _WorkArguments(TypedDict, total=False):
     max_jobs_per_child: int | None
 
 
-class Queue(Generic[V]):
+class Queue[V = bytes]:
     """A durable job queue, first in, first out. Its options matter only where jobs are taken.
 
     Iterating over the queue claims one job at a time, and waits whenever none is available.

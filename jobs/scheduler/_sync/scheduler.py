@@ -4,7 +4,7 @@
 import logging
 from collections.abc import Callable
 from datetime import tzinfo
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from ....client._sync.clerk import Clerk
 from ....client._sync.link import drive
@@ -27,8 +27,6 @@ from ..schedules import Cron, Interval, Schedule
 from .runs import JobRunner
 
 logger = logging.getLogger("kvorum")
-
-F = TypeVar("F", bound=Callable[..., object])
 
 
 class Scheduler(ProcessLocal):
@@ -70,7 +68,7 @@ class Scheduler(ProcessLocal):
         """Whether the scheduler claims firings in this process."""
         return self._runner is not None and not self._runner.is_stopping
 
-    def cron(  # noqa: PLR0913
+    def cron[F: Callable[..., object]](  # noqa: PLR0913
         self,
         expression: str,
         *,
@@ -112,7 +110,7 @@ class Scheduler(ProcessLocal):
         options = Options(attempts, overlap, coalesce, time_limit, processes)
         return self._decorator(name, Cron(expression, timezone), options)
 
-    def every(
+    def every[F: Callable[..., object]](
         self,
         interval: op.Duration,
         *,
@@ -228,7 +226,7 @@ class Scheduler(ProcessLocal):
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name!r} jobs={len(self._jobs)}>"
 
-    def _decorator(
+    def _decorator[F: Callable[..., object]](
         self, name: str | None, schedule: Schedule, options: Options
     ) -> Callable[[F], F]:
         check_limits(self._ttl, options.max_attempts, options.time_limit)

@@ -20,7 +20,7 @@ from ....messages.regions import intersection
 from ...commands.scan import PAGE_KEYS, PINNED, Scan
 from .requests import Request, page, range_beyond
 from .results import Item, Page, ScopedPage
-from .values import Text, V, key_range
+from .values import Text, key_range
 
 
 class Paginator:
@@ -69,7 +69,7 @@ class Paginator:
         assert keys
         return keys
 
-    def take(self, response: Page[V]) -> list[Item[V]]:
+    def take[V](self, response: Page[V]) -> list[Item[V]]:
         """Return the items of a received page, and move the scan on to the next page."""
         self._revision = response.revision
         if self._scope is not None:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import repeat, zip_longest
 from operator import attrgetter, index
-from typing import Any, Generic, NamedTuple, SupportsIndex, overload
+from typing import Any, NamedTuple, SupportsIndex, overload
 
 from ....messages.client import RENEW
 from ....messages.codec import INTEGER_MAX
@@ -59,9 +59,7 @@ from .values import (
     Codec,
     Consistency,
     Duration,
-    T,
     Text,
-    V,
     consistency_code,
     decode_value,
     encode_if_text,
@@ -74,7 +72,7 @@ from .values import (
 _COMMAND = attrgetter("command")
 
 
-class Request(NamedTuple, Generic[T]):
+class Request[T](NamedTuple):
     """An operation that has not been sent yet, and whose result will be a T."""
 
     command: Command
@@ -112,7 +110,7 @@ def get(
     """
     encoded = encode_key(key)
 
-    def parse(raw: bytes | None, codec: Codec[V]) -> object:
+    def parse(raw: bytes | None, codec: Codec[Any]) -> object:
         if raw is None:
             return codec.empty if default is UNSET else default
         return raw if codec is BYTES else decode_value(codec, encoded, raw)
@@ -164,7 +162,7 @@ def page(  # noqa: PLR0913
     """Read the first page of `[start, end)`: up to 1,000 keys or 512 KiB."""
     low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
 
-    def parse(result: ScanResult | Scoped[ScanResult], codec: Codec[V]) -> Page[V]:
+    def parse(result: ScanResult | Scoped[ScanResult], codec: Codec[Any]) -> Page[Any]:
         if isinstance(result, Scoped):
             inner = parse(result.result, codec)
             # After this region's last page, the range continues in the next region.
@@ -205,7 +203,7 @@ def sort(  # noqa: PLR0913
     if by not in SORT_OPTIONS:
         raise ValueError(f"by must be one of {', '.join(SORT_OPTIONS)}, not {by!r}")
 
-    def parse(result: ScanResult, codec: Codec[V]) -> list[Item[V]]:
+    def parse(result: ScanResult, codec: Codec[Any]) -> list[Item[Any]]:
         return make_items(result.rows, codec, keys_only=keys_only)
 
     low, high = map(Bound, key_range(prefix, start, end))
@@ -265,7 +263,7 @@ def range_beyond(keys: KeyRange, part: KeyRange, *, reverse: bool) -> KeyRange |
     return (part_end, end) if part_end != end else None
 
 
-def _watch_response(
+def _watch_response[V](
     result: ChangesResult | Scoped[ChangesResult], codec: Codec[V]
 ) -> WatchResponse[V]:
     if isinstance(result, Scoped):
@@ -474,7 +472,7 @@ def txn(
         if request.wants_revision:
             raise ValueError("apply with_revision to the whole transaction, not to its requests")
 
-    def parse(branch: BranchResult, codec: Codec[V]) -> TxnResult:
+    def parse(branch: BranchResult, codec: Codec[Any]) -> TxnResult:
         pairs = zip(branches[not branch.succeeded], branch.results, strict=True)
         parsed = [part.parse(result, codec) if part.parse else result for part, result in pairs]
         return TxnResult(branch.succeeded, parsed)
@@ -606,7 +604,7 @@ def list_leases(
 # Modifiers
 
 
-def with_revision(request: Request[T]) -> Request[WithRevision[T]]:
+def with_revision[T](request: Request[T]) -> Request[WithRevision[T]]:
     """Make a request also return the store's revision, for example to start a watch from it."""
     command, timeout, consistency, parse, recode, codec, _ = request
     fields = command, timeout, consistency, parse, recode, codec, True
@@ -619,7 +617,7 @@ def previous(write: Request[Any]) -> Request[Item[Any] | None]:
     before = lookup(command.key)._replace(command=Lookup(command.key, space=command.space))
     both = txn(then=[before, write])
 
-    def parse(branch: BranchResult, codec: Codec[V]) -> Item[V] | None:
+    def parse(branch: BranchResult, codec: Codec[Any]) -> Item[Any] | None:
         record, _written = branch.results
         assert record is None or isinstance(record, Record)
         return make_item(command.key, record, codec)
@@ -628,10 +626,10 @@ def previous(write: Request[Any]) -> Request[Item[Any] | None]:
 
 
 @overload
-def in_space(name: Text, request: Request[T]) -> Request[T]: ...
+def in_space[T](name: Text, request: Request[T]) -> Request[T]: ...
 @overload
 def in_space(name: Text, request: Compare) -> Compare: ...
-def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
+def in_space[T](name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
     """Return a copy of a request or compare that uses the keyspace `name`.
 
     This overrides the client's keyspace. An empty name selects the default keyspace.
@@ -649,7 +647,7 @@ def in_space(name: Text, request: Request[T] | Compare) -> Request[T] | Compare:
     )
 
 
-def bind(request: Request[T], space: bytes, codec: Codec[Any]) -> Request[T]:
+def bind[T](request: Request[T], space: bytes, codec: Codec[Any]) -> Request[T]:
     """Return a copy of the request that uses a client's keyspace and value codec."""
     command = request.command if request.recode is None else request.recode(codec)
     if space:

@@ -1,16 +1,16 @@
 """The types of results, and their conversion from the rows that a server sends."""
 
 from collections.abc import Iterable
-from typing import Any, Generic, NamedTuple
+from typing import Any, NamedTuple
 
 from ....messages.client import Change
 from ....messages.history import KeyRange, Record, Row
-from .values import BYTES, Codec, T, V, decode_value
+from .values import BYTES, Codec, decode_value
 
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
 
-class WithRevision(NamedTuple, Generic[T]):
+class WithRevision[T](NamedTuple):
     """A result, together with the store's revision when it was produced.
 
     Its truth value is that of `result`, but pyright takes every named tuple to be true.
@@ -23,7 +23,7 @@ class WithRevision(NamedTuple, Generic[T]):
         return bool(self.result)
 
 
-class Item(NamedTuple, Generic[V]):
+class Item[V = bytes](NamedTuple):
     """A key with its value and metadata.
 
     Attributes:
@@ -45,7 +45,7 @@ class Item(NamedTuple, Generic[V]):
     deadline_ms: int = 0
 
 
-class Page(NamedTuple, Generic[V]):
+class Page[V = bytes](NamedTuple):
     """One page of a range.
 
     Attributes:
@@ -89,7 +89,7 @@ class TxnResult(NamedTuple):
         return bool(self.succeeded)
 
 
-class Event(NamedTuple, Generic[V]):
+class Event[V = bytes](NamedTuple):
     """A change to one key, or a progress notification as in etcd.
 
     Attributes:
@@ -137,7 +137,7 @@ class Event(NamedTuple, Generic[V]):
         return Item(self.key, value, self.version, *revisions, self.lease, self.deadline_ms)
 
 
-class WatchResponse(NamedTuple, Generic[V]):
+class WatchResponse[V = bytes](NamedTuple):
     """One batch of a watch's events.
 
     Attributes:
@@ -224,7 +224,7 @@ def make_events(changes: Iterable[Change]) -> list[Event]:
     return events
 
 
-def decode_event(event: Event, codec: Codec[V]) -> Event[V]:
+def decode_event[V](event: Event, codec: Codec[V]) -> Event[V]:
     """Decode an event's value and its previous value."""
     key, value, revision, version, before, *metadata = event
     new = None if value is None else decode_value(codec, key, value)

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from enum import Enum
 from functools import cache
-from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from ....messages.client import LEASE as LEASE_READ
 from ....messages.client import LINEARIZABLE, STALE
@@ -13,17 +13,6 @@ from ....messages.history import prefix_end
 from ....messages.regions import RECIPE_MARK
 from ...commands.command import NAME_BYTES_MAX, Key, Name, Value
 from ..interruptions import is_interruption
-
-if TYPE_CHECKING:
-    from typing import TypeVar
-
-    V = TypeVar("V", default=bytes)  # so that a plain `Item` or `Clerk` has bytes values
-else:
-    from typing import TypeVar
-
-    V = TypeVar("V")
-
-T = TypeVar("T")
 
 Text = str | bytes
 """A key or a raw value, given as `str` or `bytes`. A `str` is encoded as UTF-8."""
@@ -134,7 +123,7 @@ class DecodeError(ValueError):
     """A stored value is not valid for the clerk's codec. The request itself succeeded."""
 
 
-class Codec(NamedTuple, Generic[V]):
+class Codec[V = bytes](NamedTuple):
     """Converts between Python values and stored bytes.
 
     Examples:
@@ -176,7 +165,7 @@ _OWNERS = {
 """What each `RECIPE_MARK` in a key belongs to."""
 
 
-def decode_value(codec: Codec[V], key: bytes, value: bytes, advice: str = "") -> V:
+def decode_value[V](codec: Codec[V], key: bytes, value: bytes, advice: str = "") -> V:
     """Decode a value, or raise a DecodeError that names the key.
 
     A recipe that reads its own value passes `advice` for that error. Otherwise, a recipe's key is

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from random import Random
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ....messages.errors import ErrorCode
 from ...commands.transaction import Transaction
@@ -15,8 +15,6 @@ from .routes import RoutedCall
 from .shard_keys import ShardKey
 from .two_phase_commit import CONTACT_S, CommitProcedure, Contact, Send, TwoPhaseCommit
 from .two_phase_plan import SpanRoutes
-
-T = TypeVar("T")
 
 RUNNING_MAX = 64
 """The most transactions in progress. More would only hold their locks for longer."""
@@ -92,7 +90,7 @@ class Coordinator:
         """Run a transaction for a call, as soon as few enough others are running."""
         self._queued[call], self.is_busy = _Queued(transaction, routes, on_done), True
 
-    def run(
+    def run[T](
         self, call: RoutedCall, procedure: CommitProcedure[T], on_done: Callable[[T], None]
     ) -> None:
         """Run a procedure that writes nothing for a call, and pass its result to `on_done`."""

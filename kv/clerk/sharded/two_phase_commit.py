@@ -7,7 +7,7 @@ sleep.
 
 from collections.abc import Generator, Iterable
 from random import Random
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from ....messages.codec import INTEGER_MAX
 from ....messages.errors import ErrorCode
@@ -33,8 +33,6 @@ from ..follow_up import follow_up
 from ..outcomes import Failed, Ok, Outcome, Unknown, rejected
 from ..writer import SESSION_BITS
 from .two_phase_plan import Condition, Part, Plan, SpanRoutes
-
-T = TypeVar("T")
 
 CONTACT_S = 1.0
 """A region is probed before any key is locked, unless it has answered a probe this recently.
@@ -81,7 +79,7 @@ class Contact(NamedTuple):
     at: float
 
 
-CommitProcedure = Generator[list[Send] | Send | float, Any, T]
+type CommitProcedure[T] = Generator[list[Send] | Send | float, Any, T]
 """A part of a commit, which yields the requests to send and its pauses, and returns a T."""
 
 

@@ -2,7 +2,7 @@
 
 import socket
 from collections.abc import Callable, Iterator
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import ngh2
 from google.protobuf.message import Message
@@ -10,8 +10,6 @@ from google.protobuf.message_factory import GetMessageClass
 
 from kvorum.gateways.etcd.services.table import SERVICES
 from kvorum.gateways.etcd.transport.grpc import PREFIX_BYTES, framed
-
-AnyMessage = TypeVar("AnyMessage", bound=Message)
 
 TIMEOUT_S = 20.0
 
@@ -170,7 +168,7 @@ MASKED = {
 """Fields whose values differ between two clusters. Only their presence is compared."""
 
 
-def shifted(message: AnyMessage, base: int) -> AnyMessage:
+def shifted[AnyMessage: Message](message: AnyMessage, base: int) -> AnyMessage:
     """Return a copy of a request with `base` added to its positive revisions."""
     copy = type(message)()
     copy.CopyFrom(message)

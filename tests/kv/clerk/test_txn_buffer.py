@@ -1,6 +1,6 @@
 """The buffer of an interactive transaction: snapshot reads, own writes and conflicts."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -15,15 +15,13 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill, values_of
 
-T = TypeVar("T")
-
 
 @pytest.fixture
 def buffer() -> TxnBuffer:
     return TxnBuffer(timeout=None)
 
 
-def run(model: Model, steps: RequestProcedure[T], requests: int | None = None) -> T:
+def run[T](model: Model, steps: RequestProcedure[T], requests: int | None = None) -> T:
     """Execute the requests of `steps`, optionally checking how many there are."""
     sent = 0
     try:
