@@ -8,6 +8,7 @@ from typing import BinaryIO, Protocol
 from ..config import ConfigError
 from .directory import Directory
 from .file import Verify
+lazy from .bucket import Bucket  # it needs an optional extra
 
 SCHEMES = "s3", "gs", "az"
 
@@ -71,7 +72,6 @@ def open_location(text: str) -> Location:
     if not is_bucket_url(text):
         return Directory(Path(text))
     try:
-        from .bucket import Bucket  # noqa: PLC0415 - it needs an optional extra
+        return Bucket(text)
     except ModuleNotFoundError:
         raise ConfigError("buckets need an extra: run `pip install 'kvorum[cloud]'`") from None
-    return Bucket(text)

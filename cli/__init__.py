@@ -5,11 +5,11 @@ Read `kvorum/main.py` or `clerk/main.py` first. The modules beside this one are 
 
 import sys
 
+lazy from .. import platforms  # only once Ctrl-C is handled
+
 
 def exit_if_unsupported(program: str) -> None:
     """Exit with an explanation on Windows, where the commands cannot even be imported."""
-    from .. import platforms  # noqa: PLC0415 - only once Ctrl-C is handled
-
     try:
         platforms.check_platform()
     except platforms.UnsupportedPlatform as error:

@@ -12,6 +12,10 @@ Everything is imported here, and nothing on first use: a child that is forked wh
 imports a module would wait for that import forever.
 """
 
+from ..platforms import check_platform
+
+check_platform()  # on Windows, the imports below would fail without an explanation
+
 from ..actors.clerk.connections import Target
 from ..actors.clerk.poller import NodeReport, StatusPoller, poll_once
 from ..kv.clerk import op

@@ -12,8 +12,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Self
 
-from ..actors.clerk.poller import poll_once
-from ..client import Target
+from ..client import Target, poll_once
 from ..client._sync.clerk import Clerk
 from ..client.admin.status import leadership
 from ..client.clerk import AsyncClerk

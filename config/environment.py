@@ -8,7 +8,6 @@ from pathlib import Path
 
 from msgspec.structs import fields, replace
 
-from .file import parse_yaml
 from .nodes import parse_nodes
 from .settings import (
     DISTINCTIVE_SETTINGS,
@@ -21,6 +20,7 @@ from .settings import (
     check_ports,
 )
 from .values import ConfigError, convert
+lazy from . import strict_yaml
 
 PREFIX = "KVORUM_"
 
@@ -128,7 +128,7 @@ def _parse_variable(name: str, text: str) -> object:
         with suppress(ConfigError):
             return convert(name, value, annotation)
     try:
-        document = parse_yaml(text)
+        document = strict_yaml.parse(text)
     except (ValueError, RecursionError, ConfigError) as error:
         raise ConfigError(f"{name} is not valid YAML: {error}") from None
     if setting != "nodes":

@@ -21,6 +21,7 @@ from .settings import (
     check_not_internal,
 )
 from .values import ConfigError, convert, invalid, suggest
+lazy from . import strict_yaml  # most clients read no settings, and PyYAML is slow to import
 
 
 def find_config() -> Path | None:
@@ -59,7 +60,7 @@ def read_file(path: Path) -> Config:
 
 
 def _parse(text: str, directory: Path) -> Config:
-    document = parse_yaml(text) or {}  # the file may contain only comments
+    document = strict_yaml.parse(text) or {}  # the file may contain only comments
     if not isinstance(document, dict):
         raise ConfigError("the top level must be a mapping of `key: value` lines")
     config = Config(**_parse_fields(Config, "", document))
@@ -103,13 +104,6 @@ def _unknown_setting(prefix: str, key: object, allowed: Collection[str]) -> Conf
         f"{section}.{each}" for each, section in SECTION_BY_SETTING.items() if each not in HIDDEN
     ]
     return ConfigError(f"unknown setting {key}: {suggest(key, allowed, nested)}")
-
-
-def parse_yaml(text: str) -> object:
-    """Call `strict_yaml.parse`. Most clients read no settings, and PyYAML is slow to import."""
-    from .strict_yaml import parse  # noqa: PLC0415
-
-    return parse(text)
 
 
 @cache

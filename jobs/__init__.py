@@ -13,9 +13,6 @@ celery.py and apscheduler/ keep those libraries' schedules in Kvorum, and share 
 needs the extra of the same name, and uses only the public client.
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING
-
 from ..platforms import check_platform
 
 check_platform()  # on Windows, the imports below would fail without an explanation
@@ -33,6 +30,9 @@ from .scheduler._sync.scheduler import Scheduler
 from .scheduler.firings import Attempt, ScheduledJob
 from .scheduler.runs import AsyncRun
 from .scheduler.scheduler import AsyncScheduler
+
+# This keeps `prometheus_client` out of each handler's process.
+lazy from .monitoring.metrics import JobCollector
 
 __all__ = [
     "AsyncJob",
@@ -52,13 +52,3 @@ __all__ = [
     "Scheduler",
     "Worker",
 ]
-
-if TYPE_CHECKING:
-    from .monitoring.metrics import JobCollector
-else:
-
-    def __getattr__(name: str) -> object:
-        """Load `prometheus_client` only if it is needed, and not in each handler's process."""
-        if name != "JobCollector":
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return import_module(".monitoring.metrics", __name__).JobCollector

@@ -31,4 +31,4 @@ def check_platform() -> None:
         raise UnsupportedPlatform(
             "Windows is not supported, because Kvorum needs the file locks and signals of Linux or"
             " macOS: run it in WSL 2 or in a Linux container"
-        ) from None  # hides the ImportError that a caller may be handling
+        )

@@ -23,6 +23,7 @@ from ..support.systems.base import VALUE_BYTES, Load, System
 from ..support.systems.etcd import InstalledEtcd
 from ..support.systems.kvorum import Kvorum
 from ..support.turns import SETTLE_S
+lazy from .chart import draw  # matplotlib is optional
 
 KEYS = 1_000
 TASKS = 256
@@ -114,8 +115,6 @@ def _run(system: System, step: str) -> LoadResult:
 
 
 def _report(results: Results, rounds: int, chart: Path) -> None:
-    from .chart import draw  # noqa: PLC0415 - matplotlib is optional
-
     figures = {row.title: _medians_by_system(row, results) for row in ROWS}
     table = [["Three nodes", *results[FAILOVER]]]
     for title, by_system in figures.items():

@@ -14,6 +14,7 @@ from ..support.report import RESULTS_DIRECTORY, save_results
 from . import timed
 from .loads import LAYOUTS, REGIONS_MAX, Layout
 from .results import Timing, timings_table
+lazy from .chart import draw  # matplotlib is optional
 
 COMMAND = "python -m kvorum.bench.scale_out"
 PAGE = "scale-out.md"
@@ -74,8 +75,6 @@ def _notes(plan: timed.Plan) -> str:
 
 
 def _save(report: str, timings: list[Timing], page: Path) -> None:
-    from .chart import draw  # noqa: PLC0415 - matplotlib is optional
-
     save_results(page, report)
     draw(timings, page.with_suffix(".svg"))
 

@@ -27,6 +27,7 @@ from ..support.systems.kvorum import Kvorum
 from ..support.turns import Turns
 from .tables import HEADLINES, Results, medians, results_table, summary_table
 from .workloads import FRESH_ROWS, FULL, LOADS, QUICK, WRITE_FACTOR, Size, fill_load, row_load
+lazy from .chart import draw  # matplotlib is optional
 
 OTHER_SYSTEMS = (Etcd, PlainEtcd, EtcdGateway)
 PAGE = RESULTS_DIRECTORY / "versus.md"
@@ -75,11 +76,9 @@ def main() -> int:
 def _save(report: str, notes: list[str], results: Results) -> None:
     save_results(PAGE, report)
     try:
-        from .chart import draw  # noqa: PLC0415 - matplotlib is optional
+        draw(results, "\n".join(notes[2:]), PAGE.with_suffix(".svg"))
     except ModuleNotFoundError:
         print("the chart needs matplotlib: pip install 'kvorum[bench]'")
-    else:
-        draw(results, "\n".join(notes[2:]), PAGE.with_suffix(".svg"))
     print(f"saved in {PAGE}")
 
 

@@ -4,6 +4,7 @@
 """
 
 import click
+lazy from prometheus_client import CollectorRegistry, generate_latest, start_http_server
 
 from ...config import PORT_MAX, ConfigError, join_endpoint
 from ...jobs.monitoring.discovery import Search
@@ -11,6 +12,7 @@ from ...jobs.monitoring.overview import read_overview
 from ..commands import Command
 from .output import Result, write
 from .session import BYTES, CliSession, pass_session
+lazy from ...jobs.monitoring.metrics import JobCollector, OverviewCollector, chosen_names
 
 SCRAPE_TIMEOUT_S = 5.0
 """A request must time out before Prometheus gives up, which it does after 10 seconds by default."""
@@ -68,10 +70,6 @@ def metrics(
 
 
 def _print(session: CliSession, queues: tuple[bytes, ...], schedulers: tuple[bytes, ...]) -> None:
-    from prometheus_client import generate_latest  # noqa: PLC0415
-
-    from ...jobs.monitoring.metrics import OverviewCollector, chosen_names  # noqa: PLC0415
-
     names = chosen_names(queues, schedulers) or Search(session.clerk).finish()
     collector = OverviewCollector(read_overview(session.clerk, names))
     if not session.as_json:
@@ -89,10 +87,6 @@ def _serve(
     host: str,
     port: int,
 ) -> None:
-    from prometheus_client import CollectorRegistry, start_http_server  # noqa: PLC0415
-
-    from ...jobs.monitoring.metrics import JobCollector  # noqa: PLC0415
-
     timeout = min(session.timeout, SCRAPE_TIMEOUT_S)
     collector = JobCollector(session.clerk, queues=queues, schedulers=schedulers, timeout=timeout)
     registry = CollectorRegistry()

@@ -10,6 +10,8 @@ from itertools import islice
 from json import JSONEncoder
 from typing import Any, NamedTuple
 
+lazy from rich.cells import cell_len, set_cell_size
+
 from ...client import Item
 from ..output import ExitCode, warn
 
@@ -105,8 +107,6 @@ def write_row(*cells: bytes) -> None:
 
 def write_columns(items: Iterable[Item]) -> None:
     """Write keys and values in two columns, truncated to fit the terminal."""
-    from rich.cells import cell_len  # noqa: PLC0415 - slower to import than most commands run
-
     columns = shutil.get_terminal_size().columns
     width = 0
     remaining = iter(items)
@@ -130,7 +130,5 @@ def _escape(data: bytes, columns: int) -> str:
 
 
 def _truncate(line: str, columns: int) -> str:
-    from rich.cells import cell_len, set_cell_size  # noqa: PLC0415 - slow to import
-
     line = line.rstrip()
     return line if cell_len(line) <= columns else set_cell_size(line, columns - 1) + "…"

@@ -31,6 +31,9 @@ from ..files import config_and_data_options
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, wants_json
 from .output import Result
+lazy from ...cluster.embedded.commands import keep_running
+lazy from ...cluster.handle import Selector
+lazy from ..kvorum.selection import select_existing
 
 BYTES = click.types.FuncParamType(os.fsencode)
 """The click type of keys and values: exactly the bytes that the shell passed."""
@@ -231,13 +234,7 @@ def _local_target(config: Path | None, data: Path | None, stack: ExitStack) -> T
         was_started_here = not config and (load(file).data_directory / LAUNCHER_RECORD).is_file()
         if not was_started_here:
             return load_target(file)
-    # Imported on demand, because cluster/ would slow down the start of every command.
-    from ...cluster.handle import Selector  # noqa: PLC0415
-    from ..kvorum.selection import select_existing  # noqa: PLC0415
-
     cluster = select_existing(Selector(config, data))
     if cluster.embedded_node:
-        from ...cluster.embedded.commands import keep_running  # noqa: PLC0415
-
         stack.enter_context(keep_running(cluster))
     return operator_target(cluster.config)

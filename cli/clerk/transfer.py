@@ -33,6 +33,7 @@ from ..termination import if_interrupted, on_termination
 from .output import encode_json, json_field
 from .ranges import Query, prefix_or_bounds, snapshot_options
 from .session import WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
+lazy from ..progress import KeyCounter
 
 LINE_BYTES_MAX = 6 * (KEY_BYTES_LIMIT + VALUE_BYTES_LIMIT) + 1_024
 """The maximum length of an imported line. JSON escaping takes up to six characters per byte."""
@@ -83,8 +84,6 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
     the same shard key (the prefix through the space's separator). A key with a TTL is exported with
     the time at which it expires. A key with a lease is marked as such, and an import skips it.
     """
-    from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
-
     clerk = _bulk_clerk(session)
     query = Query.of(**options)
     prefix = options["prefix"]
@@ -124,8 +123,6 @@ def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
     FILE defaults to standard input. The import is not atomic, but it is safe to run again. Keys
     that had a lease or have expired are skipped, and other TTLs keep their original end.
     """
-    from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
-
     clerk, started, keys = _bulk_clerk(session), time.monotonic(), 0
     skipped = {"existing": 0} if missing else {}
     skipped |= {reason.value: 0 for reason in Skip}

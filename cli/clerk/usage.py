@@ -16,6 +16,7 @@ from ..output import format_bytes
 from .output import Result, json_field, write_row
 from .ranges import KeyRange
 from .session import BYTES, CliSession, pass_session
+lazy from ..progress import KeyCounter
 
 
 @dataclass(slots=True)
@@ -77,8 +78,6 @@ def _scan_latest(clerk: Clerk, prefix: bytes) -> Iterator[Item]:
 
     `Clerk.scan` reads all pages at one revision, which a full store compacts within seconds.
     """
-    from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
-
     with KeyCounter() as bar:
         bar.count_in_background(lambda: clerk.call(op.count(prefix)))
         unread: KeyRange | None = key_range(prefix)

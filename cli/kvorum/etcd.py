@@ -26,6 +26,16 @@ from ..output import ExitCode, report
 from .migrate import export, import_
 from .selection import ETCD_PORT, cluster_options, require_etcd_extra, startup_options
 
+# These need the extra `etcd`.
+lazy from ...gateways.etcd.gateway import (
+    Listener,
+    ServedCluster,
+    cluster_at,
+    exit_on_stop_signals,
+    serve,
+)
+lazy from ...gateways.etcd.transport.tls import load_tls
+
 PEM_FILE = click.Path(path_type=Path)
 
 NAMES: dict[str, Any] = {
@@ -86,9 +96,6 @@ def gateway(
     config file.
     """
     prepare_gateway_process()
-    from ...gateways.etcd.gateway import Listener, cluster_at, serve  # noqa: PLC0415 - the extra
-    from ...gateways.etcd.transport.tls import load_tls  # noqa: PLC0415
-
     config = ClusterHandle.select(selector, use_record=False).config
     log = EventLog("etcd-gateway", config.logging.level, config.logging.format)
     queue_output(log.describe_dropped, includes_stdout=True)
@@ -136,9 +143,6 @@ def _serve_sidecar(
     selector: Selector, name: str, listener: socket.socket, channel: socket.socket
 ) -> None:
     prepare_gateway_process()
-    from ...gateways.etcd.gateway import Listener, ServedCluster, serve  # noqa: PLC0415 - the extra
-    from ...gateways.etcd.transport.tls import load_tls  # noqa: PLC0415
-
     handle = ClusterHandle.select(selector, use_record=False)
     if handle.embedded_node:
         mark_as_daemon()
@@ -175,8 +179,6 @@ etcd.add_command(export)
 
 def prepare_gateway_process() -> None:
     require_etcd_extra()
-    from ...gateways.etcd.gateway import exit_on_stop_signals  # noqa: PLC0415 - needs the extra
-
     exit_on_stop_signals()
     raise_descriptor_limit()
     tune_garbage_collector()

@@ -17,6 +17,7 @@ from ..commands import Command
 from ..files import refuse_empty_path
 from ..output import report, warn
 from .selection import require_etcd_extra
+lazy from ...gateways.etcd import certificates  # it needs an optional extra
 
 DIRECTORY = Path("kvorum-deploy")
 
@@ -185,8 +186,6 @@ def _write_files(directory: Path, config: Config, options: bundle.UnitOptions) -
     bundle.write_hosts(directory, config, options)
     if bundle.needs_certificates(config):
         require_etcd_extra()
-        from ...gateways.etcd import certificates  # noqa: PLC0415 - needs the extra
-
         bundle.write_certificates(directory, config, certificates)
 
 

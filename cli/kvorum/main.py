@@ -9,6 +9,8 @@ from ... import __version__
 from ...cluster.handle import OperationError
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from ..interrupt import raise_on_interrupt
+lazy from ...backup.file import BackupError, LocationError
+lazy from ...client.errors import KvorumError
 
 raise_on_interrupt()
 
@@ -66,7 +68,4 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _failure_types() -> tuple[type[Exception], ...]:
-    from ...backup.file import BackupError, LocationError  # noqa: PLC0415
-    from ...client.errors import KvorumError  # noqa: PLC0415 - loads the whole client
-
     return OperationError, BackupError, LocationError, KvorumError

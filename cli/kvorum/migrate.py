@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from hashlib import file_digest
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import Any, BinaryIO
 
 import click
 from click.core import ParameterSource
@@ -26,10 +26,12 @@ from ..termination import if_interrupted
 from .connection import client_target
 from .selection import cluster_options, require_etcd_extra
 
-if TYPE_CHECKING:
-    from ...gateways.etcd.migration.importing import Import
-    from ...gateways.etcd.migration.live import LiveEtcd
-    from ...gateways.etcd.migration.source import EtcdSnapshot
+# These need the extra `etcd`.
+lazy from ...gateways.etcd.migration.importing import Import
+lazy from ...gateways.etcd.migration.live import LiveEtcd, Tls
+lazy from ...gateways.etcd.migration.source import EtcdSnapshot, open_snapshot
+lazy from ...gateways.etcd.migration.users import has_password
+lazy from ...gateways.etcd.snapshot import save_snapshot
 
 TIMEOUT_S = 60.0
 
@@ -87,9 +89,6 @@ def import_(
     result has been verified. If the import is interrupted, run it again.
     """
     require_etcd_extra()
-    from ...gateways.etcd.migration.importing import Import  # noqa: PLC0415 - needs the extra
-    from ...gateways.etcd.migration.source import open_snapshot  # noqa: PLC0415
-
     live, target = _live_source(source, etcdctl), client_target(selector, connection)
     started = time.monotonic()
     with ExitStack() as stack:
@@ -117,8 +116,6 @@ def import_(
 
 def _live_source(source: str, etcdctl: dict[str, Any]) -> LiveEtcd | None:
     """Return the etcd member that `source` names, or None if it names a file."""
-    from ...gateways.etcd.migration.live import LiveEtcd, Tls  # noqa: PLC0415 - needs the extra
-
     if Path(source).exists():
         origins = map(click.get_current_context().get_parameter_source, etcdctl)
         if ParameterSource.COMMANDLINE in origins:
@@ -165,8 +162,6 @@ def _changes_since(snapshot: EtcdSnapshot, live: LiveEtcd) -> list[str]:
 
 
 def _report_import(outcome: str, snapshot: EtcdSnapshot, warnings: list[str]) -> None:
-    from ...gateways.etcd.migration.users import has_password  # noqa: PLC0415 - needs the extra
-
     counts = {
         "keys": snapshot.key_count,
         "leases": len(snapshot.leases),
@@ -216,8 +211,6 @@ def export(selector: Selector, connection: ConnectionOptions, path: Path) -> Non
 
 
 async def _export(target: Target, file: BinaryIO) -> tuple[int, list[str], list[str]]:
-    from ...gateways.etcd.snapshot import save_snapshot  # noqa: PLC0415 - needs the extra
-
     async with AsyncClerk(target, timeout=TIMEOUT_S) as clerk:
         left_out = ["the history of the keys"]
         if spaces := [each.name for each in await clerk.spaces()]:

@@ -33,6 +33,7 @@ from .selection import (
     startup_options,
     warn_if_config_ignored,
 )
+lazy from .actions import restart_all, run_action
 
 
 @click.group(cls=Group)
@@ -134,8 +135,6 @@ def _check_address(
 @cluster_options
 def start(selector: Selector, name: str) -> None:
     """Start a stopped node and wait until it responds."""
-    from .actions import run_action  # noqa: PLC0415
-
     run_action(selector, "start", name)
 
 
@@ -148,8 +147,6 @@ def stop(selector: Selector, name: str, *, force: bool) -> None:
 
     A leader transfers leadership first. The node stays down until `kvorum node start`.
     """
-    from .actions import run_action  # noqa: PLC0415
-
     run_action(selector, "stop", name, is_checked=not force)
 
 
@@ -166,8 +163,6 @@ def restart(selector: Selector, name: str | None, *, force: bool) -> None:
     cluster stays available. The leader goes last. An embedded node and its supervisor restart with
     the version of Kvorum that runs this command.
     """
-    from .actions import restart_all, run_action  # noqa: PLC0415
-
     if name:
         run_action(selector, "restart", name, is_checked=not force)
     else:

@@ -27,6 +27,8 @@ from ..commands import Command
 from ..output import ExitCode, wants_json
 from .ports import check_ports
 from .selection import cluster_options, select_to_start, startup_options, warn_if_config_ignored
+lazy from .detached import start_in_background
+lazy from .screen import LiveScreen
 
 
 class EventPrinter:
@@ -104,15 +106,11 @@ def up(
     # This comes last, because a new key would lock commands out of the cluster that has the ports.
     _ensure_directory_and_key(cluster)
     if background:
-        from .detached import start_in_background  # noqa: PLC0415
-
         # --json describes this command's own output, not the format of the log files.
         log_format = selector.log_format
         cluster = cluster._replace(selector=cluster.selector._replace(log_format=log_format))
         start_in_background(cluster, addresses, timeout)
     elif is_live:
-        from .screen import LiveScreen  # noqa: PLC0415
-
         location = f"Data and logs are in {cluster.data}"
         lines = [*addresses.lines(with_clients=False), f"Ctrl-C stops the cluster. {location}"]
         with LiveScreen("\n".join(lines), f"Stopped. {location}") as live:

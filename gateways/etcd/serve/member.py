@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from ....client.target import operator_target
@@ -23,9 +23,15 @@ from ....messages.client import VALUE_BYTES_LIMIT
 from ....net.addresses import bind
 from ....platforms.systemd import Notifier
 
-if TYPE_CHECKING:
-    from ..gateway import Listener
-    from ..services.tokens import TokenLifetime
+# These need the extra `etcd`.
+lazy from .. import gateway
+lazy from ..certificates import issue, new_authority
+lazy from ..gateway import Listener
+lazy from ..services.cluster import SoleMember
+lazy from ..services.tokens import IDLE_S, TokenLifetime
+lazy from ..services.watch import PROGRESS_S
+lazy from ..transport.port import Access
+lazy from ..transport.tls import load_tls
 
 DEFAULT_QUOTA_BYTES = 2 * 2**30
 FOREVER_MS = 10**12
@@ -123,10 +129,6 @@ def run_member(
         warn: Called for each flag that is ignored or adjusted.
         on_ready: Called with the client URLs once they serve.
     """
-    from .. import gateway  # noqa: PLC0415 - needs the extra
-    from ..services.cluster import SoleMember  # noqa: PLC0415
-    from ..services.watch import PROGRESS_S  # noqa: PLC0415
-
     notifier = Notifier.from_environment()
     settings = _node_settings(options, warn)
     token_lifetime = _token_lifetime(options, warn)
@@ -199,8 +201,6 @@ def _node_settings(options: Options, warn: Warn) -> dict[str, object]:
 
 
 def _token_lifetime(options: Options, warn: Warn) -> TokenLifetime:
-    from ..services.tokens import IDLE_S, TokenLifetime  # noqa: PLC0415 - the extra
-
     kind, *pairs = options.auth_token.split(",")
     fields = dict(pair.split("=") for pair in pairs if pair.count("=") == 1)
     if kind not in {"simple", "jwt"} or len(fields) < len(pairs):
@@ -233,9 +233,6 @@ def _listen(
     options: Options, warn: Warn, stack: ExitStack, log: EventLog
 ) -> tuple[list[Listener], list[str]]:
     """Open all ports. Also return --listen-client-urls, with the ports that were assigned."""
-    from ..gateway import Listener  # noqa: PLC0415 - needs the extra
-    from ..transport.port import Access  # noqa: PLC0415
-
     clients = options.listen_client_urls + options.listen_client_http_urls
     _check_tls_flags(options, warn, clients)
     tls = _tls(options, warn, log)
@@ -282,9 +279,6 @@ def _check_tls_flags(options: Options, warn: Warn, clients: list[Url]) -> None:
 
 
 def _tls(options: Options, warn: Warn, log: EventLog) -> ssl.SSLContext | None:
-    from ..certificates import issue, new_authority  # noqa: PLC0415 - the extra
-    from ..transport.tls import load_tls  # noqa: PLC0415
-
     load = partial(
         load_tls,
         log,
