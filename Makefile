@@ -1,4 +1,4 @@
-# Requires only make and Python 3.11 or newer with its venv module.
+# Requires only make and Python 3.15 or newer with its venv module.
 # tools/venv.sh searches for an interpreter, unless PYTHON names one.
 export PYTHON
 WORKERS ?= auto

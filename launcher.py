@@ -8,7 +8,7 @@ Each node is a process of its own, which is spawned like this:
 3. `Child` in cluster/launch/child.py spawns `kvorum node run NODE`, and again after a crash.
 4. In that process, actors/node/wiring.py starts the actors, which actors/__init__.py lists.
 
-An old Python must be able to run this file as far as `require_supported_python`.
+Python 3.9 must be able to parse this file, and to run it as far as `require_supported_python`.
 """
 
 import os
@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NoReturn
 
 ROOT = Path(__file__).resolve().parent
-PYTHON_MIN = (3, 11)
+PYTHON_MIN = (3, 15)
 
 
 def import_checkout() -> None:
@@ -36,7 +36,7 @@ def require_supported_python() -> None:
     continue_in_venv()
     version = sys.version.split()[0]
     sys.exit(
-        f"kvorum needs Python 3.11 or newer, but {sys.executable} is {version}: install a newer one"
+        f"kvorum needs Python 3.15 or newer, but {sys.executable} is {version}: install a newer one"
         " if necessary, and run `make up`, which finds it"
     )
 

@@ -1,6 +1,6 @@
 # An image with the kvorum and clerk commands: docker build -f deploy/Dockerfile -t kvorum .
 # Unlike the slim image, the full one has git, from which the version is derived.
-FROM python:3.11 AS build
+FROM python:3.15 AS build
 COPY . /src
 # The release workflow names the wheel that it publishes, such as dist/kvorum-0.1.0-py3-none-any.whl.
 ARG PACKAGE=.
@@ -8,7 +8,7 @@ ARG PACKAGE=.
 # hadolint ignore=DL3013
 RUN python -m venv /opt/kvorum && /opt/kvorum/bin/pip install --no-cache-dir "/src/${PACKAGE}[cloud,etcd]"
 
-FROM python:3.11-slim
+FROM python:3.15-slim
 # Buckets need the certificates. Some Xeons run faster with this libsodium than with pyzmq's.
 # hadolint ignore=DL3008
 RUN apt-get update \

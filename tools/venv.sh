@@ -5,8 +5,9 @@
 #   sh tools/venv.sh install EXTRAS   Install Kvorum and these extras into .venv.
 set -eu
 
-# The newest Python 3.x for which every dependency has a wheel. tests/rules/test_wheels.py checks it.
-NEWEST_WITH_WHEELS=15
+# The oldest supported Python is 3.$MINOR. Every dependency has a wheel for it, which
+# tests/rules/test_wheels.py checks. A newer or a free-threaded one may need a compiler.
+MINOR=15
 
 LOG=.venv/install.log
 
@@ -19,14 +20,14 @@ fail() {
 }
 
 is_suitable() {
-    "$1" -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+    "$1" -c "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, $MINOR))" 2>/dev/null
 }
 
 has_wheels() {
     "$1" -c "
 import sys
 is_standard_build = sys.implementation.name == 'cpython' and 't' not in sys.abiflags
-sys.exit(not (is_standard_build and sys.version_info[:2] <= (3, $NEWEST_WITH_WHEELS)))"
+sys.exit(not (is_standard_build and sys.version_info[:2] == (3, $MINOR)))"
 }
 
 describe() {
@@ -36,9 +37,6 @@ describe() {
 # Prints the interpreters to choose from, in order of preference.
 candidates() {
     echo .venv/bin/python
-    # A distribution builds its Python with profile-guided optimization, without which a put takes
-    # 20% longer.
-    echo /usr/bin/python3
     echo "$PATH" | tr : '\n' | while read -r directory; do
         printf '%s\n' "$directory"/python3 "$directory"/python3.[1-9][0-9] "$directory"/python
     done
@@ -63,7 +61,7 @@ find_python() {
 choose_python() {
     if [ -n "${PYTHON:-}" ]; then
         is_suitable "$PYTHON" || fail \
-            "PYTHON=$PYTHON is not Python 3.11 or newer with its venv module." \
+            "PYTHON=$PYTHON is not Python 3.$MINOR or newer with its venv module." \
             "Name another interpreter, or omit PYTHON to let make search for one."
         python=$PYTHON
     elif is_suitable .venv/bin/python && .venv/bin/python -c 'import lmdb' 2>/dev/null; then
@@ -71,8 +69,8 @@ choose_python() {
     else
         python=$(find_python)
         [ -n "$python" ] || fail \
-            "Kvorum needs Python 3.11 or newer with its venv module, and there is none on the PATH." \
-            "Install Python 3.$NEWEST_WITH_WHEELS or 3.11 (on Debian and Ubuntu, with python3-venv), or name one with PYTHON=..."
+            "Kvorum needs Python 3.$MINOR or newer with its venv module, and there is none on the PATH." \
+            "Install Python 3.$MINOR (on Debian and Ubuntu, with python3.$MINOR-venv), or name one with PYTHON=..."
     fi
 }
 
@@ -125,7 +123,7 @@ explain_failure() {
     fi
     packages=$(echo "$sources" | paste -s -d , -)
     remedy="a C compiler and Python's header files"
-    has_wheels .venv/bin/python || remedy="Python 3.$NEWEST_WITH_WHEELS, or $remedy"
+    has_wheels .venv/bin/python || remedy="Python 3.$MINOR, or $remedy"
     fail "there is no wheel of $packages for $(.venv/bin/python --version) here, and the build failed; see $LOG." \
         "Install $remedy, and run make again."
 }

@@ -28,7 +28,7 @@ jobs:
           fetch-depth: 0 # the test runs the code of earlier tags
       - uses: actions/setup-python@ece7cb06caefa5fff74198d8649806c4678c61a1 # v6.3.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - name: Test an upgrade from the previous tag, and a rollback
         run: |
           tags=$(bash .ci/previous-tags)
@@ -60,7 +60,7 @@ jobs:
           fetch-depth: 0 # the other tags decide whether this release is the latest
       - uses: actions/setup-python@ece7cb06caefa5fff74198d8649806c4678c61a1 # v6.3.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - name: Run make dist
         id: dist
         env:

@@ -4,7 +4,6 @@ These tests ask the package index, so they notice when a new release drops a whe
 """
 
 import json
-import re
 import subprocess
 import sys
 import tomllib
@@ -16,10 +15,7 @@ from tests import ROOT
 
 pytestmark = pytest.mark.exhaustive
 
-OLDEST = "3.11"
-(NEWEST,) = re.findall(
-    r"^NEWEST_WITH_WHEELS=(\d+)$", (ROOT / "tools/venv.sh").read_text(), re.MULTILINE
-)
+PYTHON = (ROOT / ".python-version").read_text().strip()
 
 GLIBC = ("manylinux_2_28", "manylinux2014")
 PLATFORMS = {
@@ -42,13 +38,12 @@ def requirements(system: str) -> list[str]:
     return selected
 
 
-@pytest.mark.parametrize("python", [OLDEST, f"3.{NEWEST}"])
 @pytest.mark.parametrize("platform", PLATFORMS)
-def test_every_dependency_has_a_wheel(platform, python, tmp_path):
+def test_every_dependency_has_a_wheel(platform, tmp_path):
     system, _ = platform.split("-")
     command = [sys.executable, "-m", "pip", "install", "--dry-run", "--quiet", "--report=-"]
     command += ["--ignore-installed", f"--target={tmp_path}", "--only-binary=:all:"]
-    command += [f"--python-version={python}", *(f"--platform={tag}" for tag in PLATFORMS[platform])]
+    command += [f"--python-version={PYTHON}", *(f"--platform={tag}" for tag in PLATFORMS[platform])]
 
     report = json.loads(subprocess.check_output([*command, *requirements(system)]))
 
