@@ -109,7 +109,7 @@ check: test lint docs coverage
 	@$(PYTEST) --tier=slow
 
 check-all: test lint docs coverage test-without-linux test-hidden-addresses $(REFERENCE)
-	@bash .ci/newest-python
+	@bash .ci/without-root
 	@$(SERIAL_TESTS)
 	@$(PYTEST) --tier=slow --tier=exhaustive --seeds=$(SEEDS)
 
