@@ -286,7 +286,7 @@ class Disk:
                     time.sleep(self._delay_s)
             is_committed = True
             if not (can_redo or self._lmdb_syncs_meta_page):
-                self.environment.sync(True)  # noqa: FBT003 - before lmdb 3.0 it takes no keyword
+                self.environment.sync(force=True)
         except (lmdb.Error, OSError, SystemError) as raised:
             # If LMDB fails right after `Cursor.delete`, py-lmdb wraps its error in a SystemError.
             error = raised.__cause__ if isinstance(raised, SystemError) else raised

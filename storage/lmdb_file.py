@@ -59,7 +59,7 @@ def new_file_options() -> dict[str, int]:
     """
     try:
         lmdb.version(lib_version=ENGINE)
-    except TypeError, lmdb.Error:  # it is older than 3.0, or was built with the system's LMDB
+    except lmdb.Error:  # it was built with the system's LMDB
         return {}
     return {"lib_version": ENGINE}
 

@@ -143,8 +143,7 @@ def _starts_at_creation(trigger: IntervalTrigger, created_after: datetime | None
         return False
     if created_after is None:
         return True
-    # Some versions of APScheduler add the interval to the local time, and others to UTC.
-    candidates = start, start - trigger.interval, trigger.start_date - trigger.interval
+    candidates = start, start - trigger.interval
     return any(created_after <= each <= datetime.now(UTC) for each in candidates)
 
 

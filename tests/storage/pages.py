@@ -4,7 +4,6 @@ import os
 from pathlib import Path
 from struct import Struct
 
-import lmdb
 import pytest
 
 PAGE_BYTES = min(os.sysconf("SC_PAGE_SIZE"), 32_768)
@@ -13,9 +12,6 @@ PAGE_BYTES = min(os.sysconf("SC_PAGE_SIZE"), 32_768)
 ENGINE = int(os.environ.get("STORAGE_TESTS_LMDB", "0"))
 """The major version of the LMDB that creates the files of these tests; see test_variants.py."""
 
-needs_both_engines = pytest.mark.skipif(
-    not hasattr(lmdb.Environment, "lib_version"), reason="requires version 3 of the lmdb package"
-)
 needs_known_layout = pytest.mark.skipif(ENGINE != 0, reason="requires the layout of LMDB 0.9")
 
 BRANCH, LEAF = 1, 2

@@ -17,7 +17,7 @@ from kvorum.storage.log import LogStore
 from kvorum.storage.page_cache import PageCache
 from kvorum.storage.state import StateStore
 from tests.storage.fakes import HARD_STATE, IDENTITY, commands, fill, pairs
-from tests.storage.pages import PAGE_BYTES, needs_both_engines, needs_known_layout
+from tests.storage.pages import PAGE_BYTES, needs_known_layout
 
 CREATE = """
 import sys
@@ -28,7 +28,6 @@ open_environment(Path(sys.argv[1]), Identity("test", 1))
 """
 
 
-@needs_both_engines
 def test_new_files_do_not_follow_the_default_of_the_lmdb_package(directory):
     variables = os.environ | {"LMDB_DEFAULT_LIB_VERSION": "1"}
 
@@ -37,7 +36,6 @@ def test_new_files_do_not_follow_the_default_of_the_lmdb_package(directory):
     assert lmdb_file.has_known_layout(directory / STATE / "data.mdb")
 
 
-@needs_both_engines
 def test_a_node_works_on_files_of_an_unknown_layout(directory):
     entries = tuple(commands(1, b"entry"))
     with patch.object(lmdb_file, "ENGINE", 1), closing(open_node(directory, IDENTITY)) as node:

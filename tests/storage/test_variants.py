@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from tests import ROOT
-from tests.storage.pages import needs_both_engines
 
 pytestmark = pytest.mark.exhaustive
 
@@ -27,7 +26,6 @@ def assert_storage_tests_pass(variables: dict[str, str], *options: str) -> None:
     assert result.returncode == 0, result.stdout + result.stderr
 
 
-@needs_both_engines
 def test_storage_works_on_files_of_lmdb_1():
     assert_storage_tests_pass({"STORAGE_TESTS_LMDB": "1"})
 

@@ -18,7 +18,6 @@ from kvorum.storage import lmdb_file
 from kvorum.storage.address_space import divide
 from tests.cluster.harness import one_node
 from tests.cluster.harness.cluster import Cluster
-from tests.storage.pages import needs_both_engines
 from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
@@ -61,7 +60,6 @@ def test_a_region_that_exceeds_the_address_space_waits_while_the_others_serve(ma
         clerk.space("excess").put("key", "fits now")
 
 
-@needs_both_engines
 def test_a_node_says_that_it_does_not_know_the_layout_of_its_files(make_cluster):
     cluster = make_cluster(1, start=False)
     start_with(cluster, "other engine")
