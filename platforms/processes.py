@@ -100,8 +100,6 @@ def adopting_orphans() -> Iterator[None]:
 
 def reap_orphans(own_child: int) -> None:
     """Reap the children that have exited, but leave `own_child` for the caller to wait for."""
-    if not hasattr(os, "waitid"):
-        return
     with suppress(ChildProcessError):
         while exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
             if exited.si_pid == own_child:

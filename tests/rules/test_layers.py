@@ -55,7 +55,7 @@ IMPURE = {
 NOT_PORTABLE = re.compile(
     r"""
     /(proc|sys|dev/fd|dev/shm)(/.*)? | ipc://@.* | sys\.platform | os\.name | platform\.system
-    | os\.(fsync|fdatasync|posix_f\w+|waitid|pipe2|splice|copy_file_range|getrandom|unshare|setns)
+    | os\.(fsync|fdatasync|posix_f\w+|pipe2|splice|copy_file_range|getrandom|unshare|setns)
     | os\.((pidfd|eventfd|memfd|timerfd|sched_)\w*|\w+xattr|O_(DIRECT|TMPFILE|PATH|NOATIME))
     | signal\.(sigwaitinfo|sigtimedwait|pidfd_send_signal|SIGRT\w+|SIGPWR)
     | select\.(epoll|kqueue|POLLRDHUP) | time\.CLOCK_\w+ | mmap\.MADV_\w+ | fcntl\.F_\w+

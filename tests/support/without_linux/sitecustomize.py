@@ -17,7 +17,7 @@ MISSING = {
     mmap: ("MADV_", "MAP_POPULATE"),
     os: (
         *("posix_fa", "fdatasync", "splice", "copy_file_range", "getxattr", "setxattr"),
-        *("waitid", "pidfd_", "sched_getaffinity", "sched_setaffinity", "unshare", "setns"),
+        *("pidfd_", "sched_getaffinity", "sched_setaffinity", "unshare", "setns"),
         *("pipe2", "eventfd", "memfd_", "timerfd_", "getresuid", "setresuid"),
         *("O_PATH", "O_TMPFILE", "O_NOATIME"),
     ),
@@ -46,5 +46,5 @@ if __name__ == "sitecustomize":
         for name in dir(module):
             if name.startswith(prefixes):
                 delattr(module, name)
-    vars(os)["process_cpu_count"] = os.cpu_count  # since 3.13, it calls sched_getaffinity
+    vars(os)["process_cpu_count"] = os.cpu_count  # it calls sched_getaffinity
     importlib.reload(selectors)  # it has already chosen epoll
