@@ -128,7 +128,7 @@ dist: env
 
 needs-go:
 	@command -v go >/dev/null \
-		|| { echo 'make $(MAKECMDGOALS) needs Go 1.26: install it from https://go.dev/dl' >&2; exit 1; }
+		|| { echo 'make $(MAKECMDGOALS) needs Go 1.27: install it from https://go.dev/dl' >&2; exit 1; }
 
 etcd-reference: needs-go
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcd' go.etcd.io/etcd/server/v3

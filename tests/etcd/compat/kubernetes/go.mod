@@ -1,6 +1,6 @@
 module kubernetes-storage
 
-go 1.26.8
+go 1.27.0
 
 require (
 	github.com/stretchr/testify v1.12.1
