@@ -29,11 +29,11 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends etcd-server etcd-client prometheus redis-server
           sudo systemctl stop etcd prometheus redis-server
-      - name: Install SeaweedFS, the S3 server for the tests of backups
+      - name: Install GCC, Node.js and SeaweedFS, the S3 server for the tests of backups
         run: |
-          "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/seaweedfs" \
-            --override-channels --channel conda-forge seaweedfs=4.18
-          sudo ln -s "$RUNNER_TEMP/seaweedfs/bin/weed" /usr/local/bin/weed
+          "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/programs" \
+            --override-channels --channel conda-forge gcc=16 nodejs=26 seaweedfs=4.18
+          sudo ln -sf "$RUNNER_TEMP"/programs/bin/{gcc,node,weed} /usr/local/bin/
       - name: Run make check
         # As root, so that the tests can create network namespaces and mount small disks.
         run: sudo make check PYTHON="$(command -v python)"

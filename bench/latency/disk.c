@@ -3,6 +3,7 @@
  * Covers FILE with a disk image in memory, whose every fsync takes MICROSECONDS. A loop device
  * turns each cache flush into such an fsync, so the delay applies to any program and system call.
  */
+#define _GNU_SOURCE
 #define FUSE_USE_VERSION 31
 
 #include <fuse.h>
@@ -24,7 +25,7 @@ static size_t within_image(size_t size, off_t offset) {
 
 static void *on_init(struct fuse_conn_info *connection, struct fuse_config *config) {
     config->direct_io = 1; /* the file system on the loop device has its own cache */
-    return NULL;
+    return nullptr;
 }
 
 static int on_getattr(const char *path, struct stat *status, struct fuse_file_info *file) {
@@ -64,12 +65,12 @@ static const struct fuse_operations operations = {
 int main(int argc, char **argv) {
     flush_us = atoi(argv[1]);
     int flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE;
-    image = mmap(NULL, IMAGE_BYTES, PROT_READ | PROT_WRITE, flags, -1, 0);
+    image = mmap(nullptr, IMAGE_BYTES, PROT_READ | PROT_WRITE, flags, -1, 0);
     if (image == MAP_FAILED) {
         perror("cannot allocate the disk image");
         return 1;
     }
     /* In the foreground, and with one thread, so that requests queue behind a flush. */
     char *options[] = {argv[0], "-f", "-s", argv[2]};
-    return fuse_main(4, options, &operations, NULL);
+    return fuse_main(4, options, &operations, nullptr);
 }

@@ -90,6 +90,6 @@ int main(int argc, char **argv) {
         receive_all(device.fd, delay_ns);
         long wait_ns = deliver_due(device.fd);
         struct timespec timeout = {wait_ns / NS_PER_S, wait_ns % NS_PER_S};
-        ppoll(&device, 1, &timeout, NULL);
+        ppoll(&device, 1, &timeout, nullptr);
     }
 }

@@ -78,5 +78,6 @@ class Testbed:
 
     def _compile(self, name: str, *options: str) -> str:
         program = str(self.directory / name)
-        run_command("gcc", "-O2", "-o", program, str(_SOURCES / f"{name}.c"), *options)
+        source = str(_SOURCES / f"{name}.c")
+        run_command("gcc", "-std=c23", "-O2", "-o", program, source, *options)
         return program

@@ -35,7 +35,7 @@ def test_storage_works_on_files_of_lmdb_1():
 def test_storage_works_with_large_pages(page_bytes, tmp_path):
     library = tmp_path / "large_pages.so"
     source = Path(__file__).with_name("large_pages.c")
-    options = ["-shared", "-fPIC", f"-DPAGE_BYTES={page_bytes}"]
+    options = ["-std=c23", "-shared", "-fPIC", f"-DPAGE_BYTES={page_bytes}"]
     subprocess.run(["gcc", *options, "-o", library, source], check=True)
 
     # These tests evict and count the kernel's real pages.

@@ -48,7 +48,8 @@ class FragileCluster:
     def running(self) -> Iterator[None]:
         library = self.directory / "hanging_disk.so"
         source = Path(__file__).with_name("hanging_disk.c")
-        subprocess.run(["gcc", "-shared", "-fPIC", "-o", library, source], check=True)
+        options = ["-std=c23", "-shared", "-fPIC"]
+        subprocess.run(["gcc", *options, "-o", library, source], check=True)
         environment = os.environ | {"LD_PRELOAD": str(library)}
         self.data.mkdir()
         with ExitStack() as disks:

@@ -1,5 +1,6 @@
 /* For LD_PRELOAD: a sync of FILE does not return while FILE.hang exists. */
 
+#define _GNU_SOURCE
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
