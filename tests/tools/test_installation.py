@@ -208,7 +208,7 @@ def test_the_launcher_has_the_syntax_of_an_old_python():
 def old_python(request) -> str:
     """A real interpreter. In a checkout, pyenv's shims do not run the older ones that it has."""
     pyenv = Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv")
-    directories = [*os.get_exec_path(), *pyenv.glob("versions/*/bin")]
+    directories = [*os.get_exec_path(), *map(str, pyenv.glob("versions/*/bin"))]
     for directory in directories:
         python = shutil.which(f"python{request.param}", path=directory)
         if python and subprocess.run([python, "-V"], capture_output=True, check=False).stdout:
