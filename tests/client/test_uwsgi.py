@@ -1,12 +1,13 @@
 """Kvorum under uWSGI: first with an imitation of its module, and then in the real server."""
 
 import os
-import platform
 import signal
 import subprocess
 import sys
+import sysconfig
 import threading
 from contextlib import suppress
+from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
@@ -16,13 +17,14 @@ import kvorum
 from kvorum import AsyncClerk, Cluster
 from kvorum.concurrency.threads import start_thread
 from kvorum.jobs import Queue, Scheduler
-from tests.support.needs import needs_program
+from tests import ROOT
 from tests.support.waiting import DEADLINE_S, until
 
 ADVICE = "set `lazy-apps = true` in"
 
-UWSGI = ["uwsgi", "--plugin=python3"]
-"""Debian's build needs the plugin. One from pip has it built in, and only prints a warning."""
+UWSGI = Path(sys.executable).with_name("uwsgi")
+
+needs_uwsgi = pytest.mark.skipif(not UWSGI.exists(), reason="needs pyuwsgi, from the dev extra")
 
 LAZY_APP = """
 import os, kvorum, tasks
@@ -168,18 +170,15 @@ def test_children_do_not_start_with_the_executable_of_uwsgi(clerk, monkeypatch, 
 @pytest.fixture
 def serve(cluster, tmp_path):
     """A function that starts a real uWSGI with a master."""
-    version = subprocess.run(
-        [*UWSGI, "--python-version"], capture_output=True, text=True, check=False
-    )
-    if platform.python_version() not in version.stdout.split():
-        pytest.skip("uWSGI has no plugin for this version of Python")
     servers = []
 
     def start(app: str, *options: str) -> subprocess.Popen[bytes]:
         (tmp_path / "app.py").write_text(app)
-        command = [*UWSGI, "--master", "--enable-threads", "--need-app", "--socket=socket"]
+        command = [str(UWSGI), "--master", "--enable-threads", "--need-app", "--socket=socket"]
         command += [f"--home={sys.prefix}", "--module=app", *options]
-        environment = os.environ | {"ENDPOINT": cluster.endpoints[0]}
+        # To reload, pyuwsgi executes a Python that does not know the virtual environment.
+        packages = os.pathsep.join([sysconfig.get_path("platlib"), str(ROOT / "build/editable")])
+        environment = os.environ | {"ENDPOINT": cluster.endpoints[0], "PYTHONPATH": packages}
         servers.append(subprocess.Popen(command, cwd=tmp_path, env=environment, process_group=0))
         return servers[-1]
 
@@ -191,7 +190,7 @@ def serve(cluster, tmp_path):
 
 
 @pytest.mark.slow
-@needs_program("uwsgi")
+@needs_uwsgi
 def test_with_lazy_apps_a_worker_that_starts_at_import_runs_jobs(clerk, serve, tmp_path):
     (tmp_path / "tasks.py").write_text("def handle(job): open('done', 'w').close()")
     Queue(clerk, "jobs").put("job")
@@ -200,7 +199,7 @@ def test_with_lazy_apps_a_worker_that_starts_at_import_runs_jobs(clerk, serve, t
 
 
 @pytest.mark.slow
-@needs_program("uwsgi")
+@needs_uwsgi
 def test_a_cache_that_was_refused_at_import_works_in_a_worker_and_a_mule(clerk, serve, tmp_path):
     master = serve(PRELOADED_APP, "--mule", "--hook-accepting=write:accepting yes")
     until(lambda: clerk.count("started/") == 2)
