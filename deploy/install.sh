@@ -27,7 +27,8 @@ is_ours() {
 }
 
 [ "$(id -u)" = 0 ] || fail "run this script as root"
-[ -x /opt/kvorum/bin/kvorum ] || fail "/opt/kvorum/bin/kvorum is missing: install Kvorum first"
+[ -x /opt/kvorum/bin/kvorum ] ||
+    fail "/opt/kvorum/bin/kvorum is missing: install Kvorum first, with Python 3.15 or newer"
 [ -s units ] || fail "$PWD/units is missing: copy this host's files again"
 
 # The units of removed nodes, and those that have been renamed.
@@ -53,7 +54,8 @@ id kvorum >/dev/null 2>&1 ||
 (cd / && runuser -u kvorum -- /opt/kvorum/bin/kvorum node run --help >/dev/null) ||
     fail "the user kvorum cannot run /opt/kvorum/bin/kvorum, so do not restart any node yet.
 If it was installed with a strict umask, run 'chmod -R a+rX' on its virtual environment.
-Otherwise install it again. Then repeat this script."
+Otherwise install it again, with Python 3.15 or newer from outside /home and /root.
+Then repeat this script."
 
 if [ -e /var/lib/kvorum/cluster.key ] && ! cmp -s cluster.key /var/lib/kvorum/cluster.key; then
     ours=$(cluster_id cluster.key)
