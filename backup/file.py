@@ -10,6 +10,7 @@ reordered blocks does not match the digest.
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from compression import zstd
 from datetime import UTC, datetime
 from hashlib import blake2b
 from io import BytesIO
@@ -18,13 +19,13 @@ from typing import Any, BinaryIO, NamedTuple
 from zlib import crc32
 
 import msgpack
-import zstandard
 
 from .. import __version__
 from ..client import Item
 from ..messages.backup_list import LIST_BYTES_MAX, NO_BACKUPS, BackupList, with_backup
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
+from ..messages.compression import InvalidSize, decompress
 
 MAGIC, VERSION = b"kvorum backup ", b"3\n"
 
@@ -47,7 +48,7 @@ HEADER, BLOCK, SUMMARY = 1, 2, 3
 _FRAME_HEADER = Struct(">BII")
 _KIND_AND_LENGTH = Struct(">BI")
 _DIGEST_BYTES = 32
-_ZSTD_MAGIC = re.compile(re.escape(zstandard.FRAME_HEADER))
+_ZSTD_MAGIC = re.compile(re.escape(bytes.fromhex("28b52ffd")))
 _BBOLT_MAGIC = bytes.fromhex("edda0ced")  # in an etcd snapshot, where a backup's signature ends
 
 
@@ -176,7 +177,6 @@ class BackupWriter:
     def __init__(self, output: BinaryIO, header: BackupHeader) -> None:
         self._output = output
         self._digest = blake2b(digest_size=_DIGEST_BYTES)
-        self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
         self._spaces = {DEFAULT_SPACE.name: DEFAULT_SPACE}
         self._leased = self._expiring = 0
         self._write(MAGIC + VERSION)
@@ -212,7 +212,7 @@ class BackupWriter:
 
     def _write_frame(self, kind: int, content: bytes) -> None:
         assert len(content) <= FRAME_BYTES_MAX
-        payload = self._compressor.compress(content)
+        payload = zstd.compress(content, COMPRESSION_LEVEL)
         self._write(_FRAME_HEADER.pack(kind, len(payload), _crc(kind, payload)) + payload)
 
     def _write(self, data: bytes) -> None:
@@ -405,11 +405,11 @@ class _FrameReader:
 
     def decompress(self, frame: _Frame) -> bytes:
         try:
-            if 0 < zstandard.frame_content_size(frame.payload) <= FRAME_BYTES_MAX:
-                return zstandard.ZstdDecompressor().decompress(frame.payload)
-        except zstandard.ZstdError:
+            return decompress(frame.payload, FRAME_BYTES_MAX)
+        except zstd.ZstdError:
             raise self.corrupt("part of the file cannot be decompressed") from None
-        raise self.corrupt("part of the file is too large to decompress")
+        except InvalidSize:
+            raise self.corrupt("part of the file is too large to decompress") from None
 
     def corrupt(self, reason: str) -> BackupError:
         return BackupError(f"{self._name} is corrupt: {reason}")

@@ -25,7 +25,7 @@ from ..messages.supervisor import ChildState
 from ..net.addresses import is_free
 from ..net.curve import configured_encryption
 from ..net.keys import make_key
-from ..platforms import check_platform
+from ..platforms import check_platform, check_zstd
 from .files.logs import last_reason, log_path
 from .handle import Selector, environment_without_settings
 from .launch.bootstrap import bootstrap_new_nodes
@@ -61,9 +61,10 @@ class Cluster:
 
         Raises:
             ClusterFailed: A node failed to start, or the timeout expired.
-            UnsupportedPlatform: This is Windows.
+            UnsupportedPlatform: This is Windows, or Python was built without zstd.
         """
         check_platform()
+        check_zstd()
         check_uwsgi_allows_threads()
         self._processes: dict[str, Child] = {}
         self.directory = Path(tempfile.mkdtemp(prefix="kvorum-"))

@@ -18,11 +18,12 @@ standard module when launcher.py runs from a checkout.
 """
 
 import sys
+from importlib import import_module
 from importlib.util import find_spec
 
 
 class UnsupportedPlatform(RuntimeError):  # noqa: N818 - a public name
-    """Kvorum cannot run on this operating system."""
+    """Kvorum cannot run on this operating system, or on this build of Python."""
 
 
 def check_platform() -> None:
@@ -32,3 +33,14 @@ def check_platform() -> None:
             "Windows is not supported, because Kvorum needs the file locks and signals of Linux or"
             " macOS: run it in WSL 2 or in a Linux container"
         )
+
+
+def check_zstd() -> None:
+    """Raise `UnsupportedPlatform` if this Python cannot compress snapshots and backups."""
+    try:
+        import_module("compression.zstd")
+    except ImportError:
+        raise UnsupportedPlatform(
+            f"{sys.executable} lacks the module compression.zstd, which nodes and backups need:"
+            " use a Python that was built with libzstd"
+        ) from None

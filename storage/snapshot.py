@@ -12,6 +12,7 @@ yields the same stream, so a lost chunk can be read again.
 
 import sys
 from collections.abc import Container, Iterator
+from compression import zstd
 from hashlib import blake2b
 from itertools import groupby, islice
 from operator import itemgetter
@@ -20,8 +21,8 @@ from typing import NamedTuple
 from zlib import crc32
 
 import lmdb
-import zstandard
 
+from ..messages.compression import InvalidSize, decompress
 from ..messages.history import CorruptRecord
 from ..messages.peer import Snapshot
 from .errors import OutOfSpace
@@ -124,7 +125,6 @@ class SnapshotReader:
         self._compression_ratio = 0.0
         self._verifier = state.new_verifier()
         self._boundaries = {0: _Boundary(0, 0, b"", 0, 0)}
-        self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
         self._digest = blake2b(digest_size=32)
         self._digested = 0  # the number of chunks hashed; rereading one does not hash it again
 
@@ -151,7 +151,7 @@ class SnapshotReader:
         elif boundary.sequence == self._digested:
             self._digest.update(block)
             self._digested += 1
-        data = _encode_chunk(boundary.sequence, done, self._compressor.compress(block))
+        data = _encode_chunk(boundary.sequence, done, zstd.compress(block, COMPRESSION_LEVEL))
         if not done:
             self._compression_ratio = len(data) / len(block)
             self._remember(offset + len(data), next_boundary)
@@ -367,11 +367,11 @@ def _decode_chunk(data: bytes, sequence: int, done: bool) -> bytes:  # noqa: FBT
     if data != _encode_chunk(sequence, done, frame):
         raise SnapshotCorrupt(f"chunk {sequence} is out of order or does not match its checksum")
     try:
-        if 0 < zstandard.frame_content_size(frame) <= BLOCK_BYTES_MAX:
-            return zstandard.ZstdDecompressor().decompress(frame)
-    except zstandard.ZstdError as error:
+        return decompress(frame, BLOCK_BYTES_MAX)
+    except zstd.ZstdError as error:
         raise SnapshotCorrupt(f"chunk {sequence} cannot be decompressed") from error
-    raise SnapshotCorrupt(f"chunk {sequence} is empty or too large")
+    except InvalidSize as error:
+        raise SnapshotCorrupt(f"chunk {sequence} is empty or too large") from error
 
 
 def _clear(txn: lmdb.Transaction[bytes], slot: Slot) -> None:

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-REQUIRED = ("hypothesis", "lmdb", "msgpack", "rich", "yaml", "zmq", "zstandard")
+REQUIRED = ("hypothesis", "lmdb", "msgpack", "rich", "yaml", "zmq")
 
 if missing := [package for package in REQUIRED if find_spec(package) is None]:
     raise SystemExit(f"the tests need {', '.join(missing)}; run `make env` to install them")

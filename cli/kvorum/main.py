@@ -7,8 +7,10 @@ import click
 
 from ... import __version__
 from ...cluster.handle import OperationError
+from ...platforms import UnsupportedPlatform, check_zstd
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from ..interrupt import raise_on_interrupt
+from ..output import ExitCode
 lazy from ...backup.file import BackupError, LocationError
 lazy from ...client.errors import KvorumError
 
@@ -64,6 +66,11 @@ root.add_command(completion_command("kvorum"))
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a command line and return its exit code."""
+    try:
+        check_zstd()
+    except UnsupportedPlatform as error:
+        print(f"kvorum: {error}", file=sys.stderr)
+        return ExitCode.INVALID
     return run(root, argv, _failure_types)
 
 

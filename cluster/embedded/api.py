@@ -21,7 +21,7 @@ from ...config import (
 )
 from ...kv.clerk.op import Duration
 from ...kv.clerk.op.values import Codec
-from ...platforms import check_platform
+from ...platforms import check_platform, check_zstd
 from .opening import attach
 
 TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"
@@ -92,7 +92,7 @@ def open(
         WrongKey: The key is not that of the directory, or of the cluster to join.
         ClusterUnreachable: An empty directory found no cluster to join within ten seconds.
         OpenError: The node did not start for another reason. This is the base class of the above.
-        UnsupportedPlatform: This is Windows.
+        UnsupportedPlatform: This is Windows, or Python was built without zstd.
         ValueError: An argument is invalid, for example a URL or an address as the path.
     """
     return _open(Clerk, path, address, join, key, codec, timeout)
@@ -156,6 +156,7 @@ def _open[C: (Clerk[Any], AsyncClerk[Any])](
     timeout: Duration | None,
 ) -> C:
     check_platform()
+    check_zstd()
     _check_path(path, clerk_type.__name__)
     test_cluster = os.environ.get(TEST_ENDPOINTS, "").split()
     clerk = clerk_type(Target(test_cluster), codec=resolve_codec(codec), timeout=timeout)

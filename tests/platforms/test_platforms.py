@@ -146,6 +146,30 @@ def test_windows_is_refused_even_with_substitutes_for_the_unix_modules(monkeypat
         Cluster()
 
 
+def run_without_zstd(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", f"import sys; sys.modules['_zstd'] = None\n{code}", *arguments]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+
+@pytest.mark.parametrize("command", ["up", "node run node1", "backup create file"])
+def test_a_command_without_zstd_exits_with_one_line(command):
+    result = run_without_zstd("from kvorum.launcher import main; exit(main())", *command.split())
+    [line] = result.stderr.splitlines()
+    assert result.returncode == 2 and "built with libzstd" in line
+
+
+@pytest.mark.parametrize("call", ["open('data')", "Cluster()"])
+def test_no_node_is_started_without_zstd(call):
+    result = run_without_zstd(f"import kvorum; kvorum.{call}")
+    assert "UnsupportedPlatform" in result.stderr and "built with libzstd" in result.stderr
+    assert not Path("data").exists()
+
+
+def test_a_client_needs_no_zstd():
+    result = run_without_zstd("from kvorum import *; import kvorum.jobs, kvorum.cli.clerk.main")
+    assert (result.returncode, result.stderr) == (0, "")
+
+
 def test_each_new_directory_is_synced_into_its_parent(tmp_path, monkeypatch):
     synced: list[Path] = []
     monkeypatch.setattr(files, "sync_directory", synced.append)

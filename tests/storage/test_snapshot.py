@@ -1,12 +1,12 @@
 """A snapshot transfer reproduces the state exactly, or changes nothing."""
 
 from collections.abc import Callable, Iterator
+from compression import zstd
 from itertools import pairwise
 from pathlib import Path
 from random import Random
 
 import pytest
-import zstandard
 
 from kvorum.messages.client import KEY_BYTES_LIMIT
 from kvorum.messages.codec import ENTRY_BYTES_MAX
@@ -243,7 +243,7 @@ FORGED: dict[str, tuple[list[tuple[bytes, bytes]], str]] = {
 @pytest.mark.parametrize(("records", "reason"), FORGED.values(), ids=FORGED.keys())
 def test_a_forged_stream_with_valid_checksums_is_refused(records, reason, target):
     block = b"".join(_RECORD.pack(0, len(key), len(value)) + key + value for key, value in records)
-    data = _encode_chunk(0, done=False, frame=zstandard.compress(block))
+    data = _encode_chunk(0, done=False, frame=zstd.compress(block))
 
     with pytest.raises(SnapshotCorrupt, match=reason):
         SnapshotWriter(target, position(9)).stage(0, data, done=False)
@@ -251,7 +251,7 @@ def test_a_forged_stream_with_valid_checksums_is_refused(records, reason, target
 
 
 def test_a_key_with_an_invalid_space_is_refused(target):
-    block = zstandard.compress(_RECORD.pack(DATABASES, 1, 1) + b"kv")
+    block = zstd.compress(_RECORD.pack(DATABASES, 1, 1) + b"kv")
     data = _encode_chunk(0, done=False, frame=block)
 
     with pytest.raises(SnapshotCorrupt, match="space"):
@@ -259,9 +259,10 @@ def test_a_key_with_an_invalid_space_is_refused(target):
 
 
 def test_a_decompression_bomb_is_refused(target):
-    bomb = zstandard.compress(bytes(snapshot_module.BLOCK_BYTES_MAX + 1))
+    bomb = zstd.compress(bytes(snapshot_module.BLOCK_BYTES_MAX + 1))
+    truncated = zstd.compress(bytes(range(100)))[:-1]
 
-    for frame in (bomb, b"no frame", zstandard.compress(b"")):
+    for frame in (bomb, truncated, b"no frame", zstd.compress(b"")):
         data = _encode_chunk(0, done=False, frame=frame)
         with pytest.raises(SnapshotCorrupt, match="chunk 0"):
             SnapshotWriter(target, position(9)).stage(0, data, done=False)

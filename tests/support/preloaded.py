@@ -17,7 +17,6 @@ import pytest
 import rich.progress  # noqa: F401
 import yaml  # noqa: F401
 import zmq  # noqa: F401
-import zstandard  # noqa: F401
 
 OUTPUT = "pytest.log"
 """The file, inside the folder, that receives pytest's output."""
