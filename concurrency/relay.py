@@ -42,7 +42,7 @@ class Relay:
         if not self._calls.empty() and self._running.acquire(blocking=False):
             try:
                 start_thread(partial(self._run, IDLE_S), self._thread_name)
-            except RuntimeError:  # Python 3.12 starts no threads while it runs the exit handlers
+            except RuntimeError:  # the process has run out of threads, or Python is shutting down
                 self._run(idle_s=0)
 
     def _run(self, idle_s: float) -> None:

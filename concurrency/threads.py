@@ -204,13 +204,8 @@ def for_finalizer(function: Callable[[], None]) -> Callable[[], None]:
 def wait_for_wakeup[T](wakeups: queue.SimpleQueue[T], timeout: float | None) -> T | None:
     """Take one item from a queue, or return None after `timeout` seconds."""
     item = None
-    # In Python 3.11, `get` can block forever if its timeout passes before it has begun to wait.
-    # That does not happen once another `get` has found the queue empty.
-    try:
-        item = wakeups.get_nowait()
-    except queue.Empty:
-        with suppress(queue.Empty):
-            item = wakeups.get(timeout=timeout)
+    with suppress(queue.Empty):
+        item = wakeups.get(timeout=timeout)
     park_if_forked()
     return item
 

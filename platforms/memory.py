@@ -23,7 +23,7 @@ _SIZE_IN_USE = struct.Struct("8xQ16x")  # malloc_statistics_t.size_in_use
 GC_ALLOCATIONS = 20_000
 """The number of net allocations that triggers a garbage collection of the youngest generation.
 
-At Python's default of 700, the objects of a batch of requests survive several collections and are
+At Python's default of 2,000, the objects of a batch of requests survive several collections and are
 promoted to the older generations.
 """
 

@@ -5,19 +5,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest.mock import patch
 
-import pytest
-
 
 @contextmanager
 def eager_tasks() -> Iterator[None]:
-    """Make `asyncio.run` use eager tasks, or skip the test if Python has none."""
-    factory = getattr(asyncio, "eager_task_factory", None)
-    if factory is None:
-        pytest.skip("eager tasks need Python 3.12")
+    """Make `asyncio.run` use eager tasks."""
     run = asyncio.run
 
     async def eagerly(coroutine):
-        asyncio.get_running_loop().set_task_factory(factory)
+        asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
         return await coroutine
 
     with patch("asyncio.run", lambda coroutine: run(eagerly(coroutine))):

@@ -13,7 +13,7 @@ VERSION_2 = "0::/pod/box\n"
 
 @pytest.mark.parametrize(("cores", "workers"), [(1, 1), (2, 3), (64, 8)])
 def test_the_workers_follow_the_affinity_up_to_a_maximum(monkeypatch, tmp_path, cores, workers):
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(cores), raising=False)
+    monkeypatch.setattr(os, "process_cpu_count", lambda: cores)
 
     assert worker_count(tmp_path) == workers
 
@@ -31,7 +31,7 @@ def test_the_workers_follow_the_affinity_up_to_a_maximum(monkeypatch, tmp_path, 
     ],
 )
 def test_the_tightest_cgroup_limit_applies(monkeypatch, tmp_path, cgroups, limits, workers):
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(64), raising=False)
+    monkeypatch.setattr(os, "process_cpu_count", lambda: 64)
     files = {tmp_path / "sys/fs/cgroup" / name: f"{limit}\n" for name, limit in limits.items()}
     files[tmp_path / "proc/self/cgroup"] = cgroups
     for file, text in files.items():

@@ -15,15 +15,9 @@ WORKER_BYTES = 512 * 2**20
 
 def worker_count(root: Path = Path("/")) -> int:
     """Return how many workers fit. `root` is the directory that contains /proc and /sys."""
-    cores = min([_usable_cores(), *_core_quotas(root)])
+    cores = min([os.process_cpu_count() or 1, *_core_quotas(root)])
     by_memory = [limit // WORKER_BYTES for limit in _memory_limits(root)]
     return max(1, min(WORKERS_MAX, int(cores * WORKERS_PER_CORE), *by_memory))
-
-
-def _usable_cores() -> float:
-    if hasattr(os, "sched_getaffinity"):
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1
 
 
 def _core_quotas(root: Path) -> Iterator[float]:

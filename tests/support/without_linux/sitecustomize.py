@@ -46,5 +46,5 @@ if __name__ == "sitecustomize":
         for name in dir(module):
             if name.startswith(prefixes):
                 delattr(module, name)
-    vars(os)["process_cpu_count"] = os.cpu_count  # it calls sched_getaffinity
+    vars(os)["process_cpu_count"] = os.cpu_count  # the real one calls sched_getaffinity
     importlib.reload(selectors)  # it has already chosen epoll
