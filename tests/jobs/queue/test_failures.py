@@ -2,6 +2,7 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from importlib import metadata
 
 import pytest
 
@@ -11,6 +12,14 @@ from kvorum.jobs.error_text import describe_error, describe_failure
 from tests.client.faults.harness import Fault, Trial
 from tests.jobs import handlers
 from tests.support.waiting import until
+
+
+def test_an_error_is_described_even_if_python_cannot_format_it():
+    with pytest.raises(ModuleNotFoundError) as caught:
+        metadata.version("missing.package")
+    assert "missing.package" in describe_error(caught.value)
+    details = describe_failure(caught.value)
+    assert "in version" in details and details.endswith(describe_error(caught.value))
 
 
 def test_the_log_names_the_queue_and_the_dead_letter(clerk, caplog):
