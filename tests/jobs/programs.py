@@ -96,7 +96,7 @@ def signal_another_thread(clerk: Clerk, name: str) -> None:
 def serve_forks(clerk: Clerk, name: str) -> None:
     async def fork(_job: object) -> None:
         if not (child := os.fork()):
-            sys.exit(3)
+            os._exit(3)
         _, status = await asyncio.to_thread(os.waitpid, child, 0)
         clerk.put(f"{name}/exit code", str(os.waitstatus_to_exitcode(status)))
 

@@ -518,9 +518,12 @@ def test_a_stopping_worker_retries_its_completions_during_the_grace_period(clust
 
 @pytest.mark.slow
 def test_a_child_that_a_coroutine_forks_can_exit(clerk, run):
-    Queue(clerk, "forks").put("job")
+    """The child must call `os._exit`, because `sys.exit` hangs in asyncio's cleanup."""
+    queue = Queue(clerk, "forks")
+    queue.put("job")
     run("serve_forks", "forks")
     assert until(lambda: clerk.get("forks/exit code")) == b"3"
+    until(lambda: not any(queue.counts()), what="the parent completes the job")
 
 
 @pytest.mark.exhaustive
