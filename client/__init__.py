@@ -31,6 +31,7 @@ from ..messages.meta import Alarm
 from ..messages.regions import PeerReport
 from ..net.curve import Encryption, NoPublicKey
 from ..net.keys import follow_key
+from ..platforms import preload
 from ._sync.clerk import Clerk, Pipeline
 from ._sync.txn import Transaction
 from .admin._sync.admin import Admin

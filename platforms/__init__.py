@@ -10,6 +10,7 @@ clocks.py       Monotonic clocks.
 memory.py       The heap and the address space.
 pages.py        The pages of mapped files.
 sodium.py       The choice of a libsodium.
+preload.py      The modules that the standard library imports on first use.
 system.py       Access to the C library and /proc.
 
 Each function tests for the feature that it needs, not for the name of the system. Only this file

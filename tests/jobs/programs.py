@@ -1,7 +1,9 @@
 """Programs that run jobs, for the tests to pause and kill."""
 
 import asyncio
+import logging
 import os
+import resource
 import signal
 import sys
 import threading
@@ -101,6 +103,22 @@ def serve_forks(clerk: Clerk, name: str) -> None:
         clerk.put(f"{name}/exit code", str(os.waitstatus_to_exitcode(status)))
 
     asyncio.run(AsyncQueue(AsyncClerk(clerk.target, timeout=30), name).work(fork))
+
+
+def serve_without_descriptors(clerk: Clerk, name: str) -> None:
+    """Run one job, whose handler uses up the descriptors and then fails."""
+
+    def leak(_job: object) -> None:
+        worker.stop()
+        resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256))
+        while True:
+            os.open(os.devnull, os.O_RDONLY)
+
+    logging.disable(logging.NOTSET)  # `run_task` has disabled it
+    queue = Queue(clerk, name, max_attempts=1)
+    worker = queue.work(leak, background=True)
+    queue.put("job")
+    worker.wait()
 
 
 def serve_cut_off(clerk: Clerk, name: str) -> None:

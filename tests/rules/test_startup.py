@@ -55,10 +55,10 @@ def test_a_supervisor_loads_few_modules_and_none_after_its_start(tmp_path, monke
     modules = imported(before)
     assert len(ours(modules)) <= 290
     assert not modules & {"rich", "kvorum.kv.state.machine"}
-    assert not ours(imported(after))
+    assert not imported(after)
     before, after = (tmp_path / "node1.log").read_text().split("node1 starting")
     assert "kvorum.gateways.web.server" not in imported(before)  # the node has no web port
-    assert not ours(imported(after))
+    assert not imported(after)
 
 
 def test_a_node_loads_its_web_gateway_at_the_start(monkeypatch):
@@ -76,11 +76,11 @@ def test_a_node_loads_its_web_gateway_at_the_start(monkeypatch):
         before, after = (cluster.directory / "node1.log").read_text().split("node1 starting")
 
     assert "kvorum.gateways.web.server" in imported(before)
-    assert not ours(imported(after))
+    assert not imported(after)
 
 
 APPLICATION = """
-import asyncio, gc, sys, threading
+import asyncio, gc, logging, sys, threading
 gc.disable = gc.freeze = None
 import kvorum
 from kvorum import Clerk
@@ -95,6 +95,12 @@ db.submit(kvorum.op.get("missing")).result()
 for create in db.cache, db.lock, db.election, db.watch:
     with create("name"):
         pass
+assert set(sys.modules) == loaded, set(sys.modules) - loaded
+
+try:
+    db.gett
+except AttributeError:
+    logging.exception("a traceback with a suggestion")
 assert set(sys.modules) == loaded, set(sys.modules) - loaded
 
 from kvorum.jobs import AsyncScheduler, Queue, Scheduler

@@ -526,6 +526,14 @@ def test_a_child_that_a_coroutine_forks_can_exit(clerk, run):
     until(lambda: not any(queue.counts()), what="the parent completes the job")
 
 
+@pytest.mark.slow
+def test_a_worker_without_a_free_descriptor_logs_and_stores_a_traceback(clerk, run):
+    last_line = run("serve_without_descriptors", "leak").join()
+    assert last_line == "OSError: [Errno 24] Too many open files: '/dev/null'"
+    [letter] = Queue(clerk, "leak").dead_letters()
+    assert "in leak" in letter.error and letter.error.endswith(last_line)
+
+
 @pytest.mark.exhaustive
 def test_a_further_signal_ends_a_worker_that_waits_for_the_cluster(clerk, run):
     Queue(clerk, "cut off").put("job")

@@ -1,5 +1,7 @@
 """A bug outside the replicated state costs a request, and the server and the clerk go on."""
 
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest.mock import Mock, patch
@@ -172,3 +174,26 @@ def test_a_command_of_the_nodes_never_enters_the_log_from_a_client(cluster, comm
     for each in (command, nested, Decide(1, RegionIds(()), 0, (), nested)):
         with pytest.raises(PermissionDenied):
             cluster.call(op.Request(each))
+
+
+WITHOUT_DESCRIPTORS = """
+import os, resource
+from kvorum.host.internal_errors import InternalErrorLog
+from kvorum.host.logging import EventLog
+
+log = InternalErrorLog(EventLog("node1", "info", "text"))
+resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
+try:
+    os.open(os.devnull, os.O_RDONLY)
+except OSError as error:
+    log.report("read", error)
+"""
+
+
+def test_a_bug_is_logged_without_a_free_descriptor():
+    """This needs a new process, because pytest has imported everything that a traceback needs."""
+    command = [sys.executable, "-c", WITHOUT_DESCRIPTORS]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 0, result.stderr
+    assert "internal error boundary=read trace=Traceback" in result.stderr
+    assert result.stderr.endswith("OSError\n")

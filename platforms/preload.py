@@ -1,0 +1,21 @@
+"""Imports the modules that the standard library would otherwise import on first use.
+
+A later import fails if the process has no free descriptor, which would keep it from logging that
+very error. It can also hang a child that another thread forks meanwhile. The client and the event
+log therefore import this module.
+"""
+
+# ruff: noqa: F401
+
+import _colorize  # for traceback
+import _suggestions  # type: ignore[import-not-found]  # for traceback
+import annotationlib  # for typing
+import ast  # for traceback
+import copy  # for collections and dataclasses
+import difflib  # for traceback
+import glob  # for pathlib
+import heapq  # for collections
+import inspect  # for contextlib and traceback
+import shutil  # for pathlib
+import tokenize  # for linecache
+import unicodedata  # for traceback
