@@ -10,7 +10,12 @@ from unittest.mock import patch
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
 
 from kvorum.gateways.etcd import certificates
 
@@ -63,6 +68,23 @@ def certificate(directory: Path, name: str) -> tuple[Path, Path]:
     certificate_file.write_bytes(signed.public_bytes(Encoding.PEM))
     key_file.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     return certificate_file, key_file
+
+
+def bare_certificate(directory: Path) -> Path:
+    """Create a file with a key, and a certificate from `AUTHORITY` that has no extensions."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "bare")])
+    issuer = x509.load_pem_x509_certificate(AUTHORITY_PEM.encode()).subject
+    issuer_key = load_pem_private_key(AUTHORITY.encode(), None)
+    assert isinstance(issuer_key, ec.EllipticCurvePrivateKey)
+    now = datetime.now(UTC)
+    builder = x509.CertificateBuilder(issuer, subject, key.public_key(), 1, now - YEAR, now + YEAR)
+    file = directory / "bare.pem"
+    file.write_bytes(
+        key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+        + builder.sign(issuer_key, SHA256()).public_bytes(Encoding.PEM)
+    )
+    return file
 
 
 def crl(*certificates: Path, encoding: Encoding = Encoding.DER) -> bytes:

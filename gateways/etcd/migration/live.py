@@ -41,7 +41,7 @@ class Tls(NamedTuple):
     def context(self) -> ssl.SSLContext:
         if self.key and not self.cert:
             raise ConfigError("--key needs --cert")
-        # Unlike the default context of newer Pythons, this one is no stricter than etcdctl.
+        # Unlike Python's default context, this one is no stricter than etcdctl.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.set_alpn_protocols(["h2"])
         try:

@@ -93,6 +93,9 @@ def tls_context(
         ValueError: A cipher suite is unknown, or `client_crl` is invalid.
     """
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=client_ca)
+    # Python's defaults refuse client certificates that etcd accepts, such as those without key
+    # identifiers, and would trust an intermediate authority in `client_ca` without its root.
+    context.verify_flags &= ~(ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN)
     context.load_cert_chain(certificate, key, password="")  # never prompt for one
     if client_ca:
         context.verify_mode = ssl.CERT_REQUIRED

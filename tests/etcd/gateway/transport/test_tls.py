@@ -14,7 +14,7 @@ from kvorum.gateways.connections import EVICTED, ConnectionTracker
 from kvorum.gateways.etcd.calls import Api
 from kvorum.gateways.etcd.transport.port import Port
 from kvorum.gateways.etcd.transport.tls import tls_context
-from tests.etcd.certificates import certificate, connect, crl
+from tests.etcd.certificates import AUTHORITY_PEM, bare_certificate, certificate, connect, crl
 
 REQUEST = b"GET /nothing HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
@@ -47,6 +47,14 @@ def test_every_connection_is_checked_against_the_current_crl(tmp_path, version):
     (tmp_path / "chain").write_bytes(own[0].read_bytes() + other[0].read_bytes())
     client.load_cert_chain(tmp_path / "chain", own[1])
     assert not connect(server, client)
+
+
+def test_a_client_certificate_needs_no_key_identifiers(tmp_path):
+    own, authority = certificate(tmp_path, "own"), tmp_path / "authority.pem"
+    authority.write_text(AUTHORITY_PEM)
+    client = ssl.create_default_context(cafile=own[0])
+    client.load_cert_chain(bare_certificate(tmp_path))
+    assert connect(tls_context(*own, authority), client)
 
 
 def test_cipher_suites_restrict_only_tls_1_2(tmp_path):
