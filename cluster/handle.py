@@ -24,6 +24,7 @@ from ..net.addresses import is_local
 from ..net.keys import FILE as KEY_FILE
 from ..net.keys import LOST_KEY_ADVICE, make_key, read_cluster_id, read_key
 from ..platforms.clocks import wait_until
+from ..platforms.files import exists
 from ..platforms.processes import interpreter, pid_namespace
 from ..storage.identity import node_directories
 from .control import send_request
@@ -178,7 +179,7 @@ class ClusterHandle(NamedTuple):
     def runs(self, node: NodeAddress) -> bool:
         """Return whether it is up to this directory's supervisor to run a node."""
         # The embedded nodes of several directories may share a machine.
-        is_ours = self.embedded_node in {"", node.name} or (self.data / node.name).exists()
+        is_ours = self.embedded_node in {"", node.name} or exists(self.data / node.name)
         return is_ours and (not node.client_port or is_local(node.host))
 
     def known_members(self) -> KnownMembers:
@@ -278,7 +279,7 @@ class ClusterHandle(NamedTuple):
         """
         data = self.data
         self.check_data_belongs_to_nodes()
-        if not (data / KEY_FILE).exists():
+        if not exists(data / KEY_FILE):
             self.check_has_no_data()
             if not all(map(self.runs, self.config.nodes)):
                 raise ConfigError(

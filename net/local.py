@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ..config import EMBEDDED_CONFIG, SOCKETS, Config, NodeAddress
-from ..platforms.files import make_directory
+from ..platforms.files import exists, make_directory
 from ..platforms.sockets import SOCKET_PATH_MAX, short_path
 from .sockets import BACKLOG, PortUnavailable
 
@@ -40,7 +40,7 @@ class SocketFile:
 
     def _is_missing(self) -> bool:
         try:
-            return not self.path.exists() and os.path.samestat(self._data.stat(), self._data_stat)
+            return not exists(self.path) and os.path.samestat(self._data.stat(), self._data_stat)
         except OSError:
             return False  # the directory itself is gone or inaccessible
 

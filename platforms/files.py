@@ -9,8 +9,24 @@ from collections.abc import Callable
 from pathlib import Path
 
 ZEROS_BYTES = 1_048_576
+_MISSING = {errno.ENOENT, errno.ENOTDIR, errno.ELOOP}
 _UNSUPPORTED = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.ENOTTY, errno.EOPNOTSUPP}
 _NOT_WRITABLE = {errno.EROFS, errno.EPERM, *_UNSUPPORTED}
+
+
+def exists(path: Path) -> bool:
+    """Return whether a file exists, or raise `OSError` if that is unknown.
+
+    `Path.exists` returns False after any error, so data that is merely inaccessible, or on a
+    failing disk, would be treated as missing.
+    """
+    try:
+        path.stat()
+    except OSError as error:
+        if error.errno not in _MISSING:
+            raise
+        return False
+    return True
 
 
 def sync(descriptor: int) -> None:
@@ -41,9 +57,9 @@ def make_directory(path: Path, mode: int = 0o700) -> None:
     An existing directory is made durable too, because whoever created it may not have done that.
     """
     path = path.resolve()
-    if not path.parent.exists():
+    if not exists(path.parent):
         make_directory(path.parent, 0o777)
-    is_new = not path.exists()
+    is_new = not exists(path)
     path.mkdir(mode, exist_ok=True)
     try:
         sync_directory(path.parent)

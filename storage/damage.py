@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TextIO
 
-from ..platforms.files import sync, sync_directory
+from ..platforms.files import exists, sync, sync_directory
 from .errors import LOG, REGIONS, STATE, Damaged, Inaccessible
 
 MARKER = "damaged"
@@ -52,7 +52,7 @@ def check_usable(environment: Path) -> None:
         size = 0
     except PermissionError as error:  # intact data must not be replaced because of its owner
         raise Inaccessible(file, error) from error
-    if marker.exists():
+    if exists(marker):
         raise Damaged(environment.name, marker.read_text(errors="replace").strip())
     if not size:  # LMDB would silently start a new one
         raise Damaged(environment.name, f"{file} is missing or empty")
@@ -126,7 +126,7 @@ def _next_suspects(node: Path, peers: list[str]) -> list[str]:
     is across restarts.
     """
     marker = node / REGIONS / UNEXPLAINED
-    if marker.exists():
+    if exists(marker):
         marker.unlink()
         return peers
     with suppress(OSError):

@@ -20,7 +20,7 @@ from typing import NamedTuple
 import lmdb
 
 from ..messages.hello import INCARNATION_MAX, MemberStage, MemberState
-from ..platforms.files import make_directory, sync_directory
+from ..platforms.files import exists, make_directory, sync_directory
 from .damage import check_usable
 from .errors import LOG, REBUILD_HINT, REGIONS, STATE, Inaccessible, StorageUnusable
 from .identity import MEMBER_FILE, Identity, MemberFile
@@ -217,7 +217,7 @@ def _create_environments(path: Path, identity: Identity) -> None:
     temporary = path / _CREATING
     shutil.rmtree(temporary, ignore_errors=True)
     for name in _ENVIRONMENTS:
-        if not (path / name).exists():
+        if not exists(path / name):
             temporary.mkdir(exist_ok=True)
             open_environment(temporary / name, identity).close()
             sync_directory(temporary / name)

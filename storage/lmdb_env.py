@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import lmdb
 
 from ..messages.meta import DATABASES
-from ..platforms.files import allocate, sync, sync_directory
+from ..platforms.files import allocate, exists, sync, sync_directory
 from ..platforms.pages import mapped_addresses, unmap
 from . import lmdb_file
 from .address_space import RAISE_LIMIT_HINT, REGION_MAP_BYTES_MIN, map_sizes
@@ -401,7 +401,7 @@ def open_environment(
     map_bytes = map_bytes or map_sizes().map_bytes
     try:
         path.mkdir(exist_ok=True)
-        is_foreign = not (path / "data.mdb").exists() and any(path.iterdir())
+        is_foreign = not exists(path / "data.mdb") and any(path.iterdir())
         if not is_foreign:
             _remove_interrupted_copy(path)
     except OSError as error:
@@ -420,7 +420,7 @@ def open_environment(
 
 
 def _remove_interrupted_copy(path: Path) -> None:
-    if (path / COPY).exists():
+    if exists(path / COPY):
         # The process may have died just after renaming the copy. Without this sync, a power cut
         # could bring the old file back, and lose everything that is written from now on.
         sync_directory(path)
@@ -446,7 +446,7 @@ def _open(path: Path, map_bytes_max: int, *, metasync: bool) -> lmdb.Environment
     """Open the environment with the largest memory map that the system allows."""
     file = path / "data.mdb"
     # An existing file is opened by the LMDB that wrote it.
-    options: dict[str, Any] = {} if file.exists() else lmdb_file.new_file_options()
+    options: dict[str, Any] = {} if exists(file) else lmdb_file.new_file_options()
     _allocate_lock_file(path)
     map_bytes = map_bytes_max
     while True:
@@ -487,7 +487,7 @@ def _allocate_lock_file(path: Path) -> None:
     """
     file = path / "lock.mdb"
     try:
-        if file.exists() and file.stat().st_blocks:
+        if exists(file) and file.stat().st_blocks:
             return
         descriptor = os.open(file, os.O_RDWR | os.O_CREAT, 0o600)
         try:

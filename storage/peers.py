@@ -19,7 +19,7 @@ from typing import NamedTuple
 from ..messages.history import CorruptRecord
 from ..messages.meta import ALL_DATABASES, SHARD_DATABASES
 from ..messages.peer import SYSTEM_REGION
-from ..platforms.files import make_directory, sync_directory
+from ..platforms.files import exists, make_directory, sync_directory
 from .address_space import RAISE_LIMIT_HINT, map_sizes
 from .boot import RecoveredState, load_region
 from .damage import check_usable
@@ -142,7 +142,7 @@ class PeerDirectory:
         """Create and open an empty key-value store for a replica, or raise `OutOfSpace`."""
         if free_bytes(self._path.parent) < FULL_BYTES:
             raise OutOfSpace(f"not enough disk space to create {self.path(region, peer)}")
-        if not self._path.exists():
+        if not exists(self._path):
             make_directory(self._path)
         try:
             state = self._open_state(region, peer, must_exist=False)

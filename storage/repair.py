@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 
 from ..messages.hello import node_of
 from ..messages.peer import NOBODY, SYSTEM_REGION, Snapshot, StateChunk, StateRequest
-from ..platforms.files import sync_directory
+from ..platforms.files import exists, sync_directory
 from .errors import STATE, OutOfSpace
 from .identity import MemberFile
 from .lmdb_env import open_environment
@@ -38,7 +38,7 @@ def replacement_state(member: MemberFile, reserve_bytes: int) -> Iterator[StateS
     """
     path = member.directory
     shutil.rmtree(path / NEW_STATE, ignore_errors=True)
-    if (path / STATE).exists():  # otherwise an interrupted switch has just moved it there
+    if exists(path / STATE):  # otherwise an interrupted switch has just moved it there
         shutil.rmtree(path / DAMAGED_STATE, ignore_errors=True)
     with (
         closing(open_environment(path / NEW_STATE, member.identity)) as environment,
@@ -51,7 +51,7 @@ def switch_state(member: MemberFile) -> None:
     """Rename the state machine's damaged directory, and put the rebuilt one in its place."""
     path = member.directory
     sync_directory(path / NEW_STATE)
-    if (path / STATE).exists():
+    if exists(path / STATE):
         (path / STATE).rename(path / DAMAGED_STATE)
     (path / NEW_STATE).rename(path / STATE)
     sync_directory(path)

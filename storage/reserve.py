@@ -11,7 +11,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from ..platforms.files import allocate
+from ..platforms.files import allocate, exists
 from .lmdb_env import free_bytes
 
 
@@ -27,7 +27,7 @@ class Reserve:
         self._size = size
         self._was_released = False
         self._file_bytes = (
-            size // 2 if file.exists() and file.stat().st_blocks * 512 >= size // 2 else 0
+            size // 2 if exists(file) and file.stat().st_blocks * 512 >= size // 2 else 0
         )
 
     def has_space(self, unused: int = 0) -> bool:

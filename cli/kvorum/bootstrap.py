@@ -22,6 +22,7 @@ from ...kv.clerk.op.admin import backup_record
 from ...messages.hello import MemberStage
 from ...messages.meta import BackupRecord
 from ...net.keys import FILE as KEY_FILE
+from ...platforms.files import exists
 from ..commands import Command
 from ..options import named_after_command
 from ..output import ExitCode, report, wait_reporter, warn
@@ -200,7 +201,7 @@ def _ensure_cluster(selector: Selector, timeout: float, *, embedded: bool) -> Cl
 
 def _select(selector: Selector) -> ClusterHandle:
     cluster = ClusterHandle.select(selector)
-    if cluster.selector.config is None and not (cluster.data / KEY_FILE).exists():
+    if cluster.selector.config is None and not exists(cluster.data / KEY_FILE):
         raise ConfigError(
             f"there is no config file, and no {KEY_FILE} in {cluster.data}: run this in the"
             " directory that `kvorum init` wrote, or pass --config and --data. For `kvorum.open`,"

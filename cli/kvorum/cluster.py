@@ -18,6 +18,7 @@ from ...cluster.status.regions import RegionReader
 from ...config import ConfigError, is_loopback
 from ...host.audit import AuditReader, audit_files
 from ...host.logging import format_audit
+from ...platforms.files import exists
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, print_json, report, wants_json, warn
@@ -130,7 +131,7 @@ def logs(
     if name and name not in {"launcher", *(node.name for node in cluster.known_members().removed)}:
         cluster.config.node(name)
     files = {source: log_path(cluster.data, source) for source in names}
-    if not follow and not any(file.exists() for file in files.values()):
+    if not follow and not any(exists(file) for file in files.values()):
         raise OperationError(f"there are no logs{f' of {name}' if name else ''} in {cluster.data}")
     tails = {source: LogTail(file, lines) for source, file in files.items()}
     while True:
@@ -149,7 +150,7 @@ def _print_audit(
 ) -> None:
     if not audit_files(cluster.data, name):
         nodes = [cluster.config.node(name)] if name else cluster.config.nodes
-        if not any((cluster.data / node.name).exists() for node in nodes):
+        if not any(exists(cluster.data / node.name) for node in nodes):
             raise OperationError(
                 f"there is no audit log{f' of {name}' if name else ''} in {cluster.data}: run this"
                 " command on the node's host, with --data"

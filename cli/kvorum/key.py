@@ -21,7 +21,7 @@ from ...net.keys import (
     make_key,
     read_key,
 )
-from ...platforms.files import make_directory
+from ...platforms.files import exists, make_directory
 from ..commands import Group
 from ..output import format_table, report, wants_json, warn
 from ..termination import if_interrupted
@@ -67,7 +67,7 @@ def create(selector: Selector) -> None:
     cluster = ClusterHandle.select(selector, use_record=False)
     data = cluster.data
     file = data / FILE
-    if file.exists():
+    if exists(file):
         raise ConfigError(f"{file} already exists: copy it to the hosts that have no key yet")
     cluster.check_has_no_data()
     make_directory(data)

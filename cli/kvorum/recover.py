@@ -21,6 +21,7 @@ from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
 from ...net.curve import NoPublicKey
 from ...net.keys import FILE, client_port_keys, read_key
+from ...platforms.files import exists
 from ..commands import Command
 from ..output import report, warn
 from ..progress import spinner
@@ -128,7 +129,7 @@ def _describe_losses(recovery: Recovery) -> str:
 def _default_target(data: Path, name: str) -> Path:
     beside = data.with_name(f"{data.name}-recovered")
     is_volume = os.path.ismount(data) or not os.access(data.parent, os.W_OK)
-    if beside.exists() or not is_volume:
+    if exists(beside) or not is_volume:
         return beside
     return data / f"{name}.recovered"
 
@@ -173,7 +174,7 @@ def _region_fields(plan: RegionPlan) -> dict[str, list[int]]:
 
 
 def _check(cluster: ClusterHandle, name: str, into: Path, *, discards: bool) -> None:
-    if not cluster.cluster_id and (cluster.data / name).exists():
+    if not cluster.cluster_id and exists(cluster.data / name):
         warn(
             f"{cluster.data} has no usable {FILE}. If another host still has the key, copy it here"
             " instead of recovering, which loses nothing. Otherwise, stop all nodes first"

@@ -12,6 +12,7 @@ from ...cluster.files.data_directory import check_format
 from ...cluster.handle import ClusterHandle, Selector
 from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
 from ...net.keys import FILE as KEY_FILE
+from ...platforms.files import exists
 from ..files import STANDARD_STREAM, config_and_data_options
 from ..output import report, wants_json, warn
 
@@ -87,7 +88,7 @@ def warn_if_config_ignored(cluster: ClusterHandle) -> None:
     """Warn about misspelled KVORUM_* variables, and a ./config.yaml that is not Kvorum's."""
     for warning in variable_warnings(os.environ):
         warn(warning)
-    if cluster.selector.config is None and CONFIG_FILE.exists():
+    if cluster.selector.config is None and exists(CONFIG_FILE):
         warn(f"ignoring {CONFIG_FILE}, which is not a Kvorum config; pass --config to see why")
 
 
@@ -97,7 +98,7 @@ def select_existing(selector: Selector) -> ClusterHandle:
     Without this check, a mistyped --data would connect to whichever cluster uses the default ports.
     """
     cluster = ClusterHandle.select(selector)
-    if selector.data and not (cluster.data / KEY_FILE).exists():
+    if selector.data and not exists(cluster.data / KEY_FILE):
         raise ConfigError(
             f"there is no {KEY_FILE} in {cluster.data}: check --data and the mounted volumes"
         )

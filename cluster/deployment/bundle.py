@@ -30,7 +30,7 @@ from ...config.file import read_file
 from ...messages.access import INITIAL_ADMIN, digest_of
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import client_port_keys, format_public_keys, make_key, read_key
-from ...platforms.files import make_directory, write_private_file
+from ...platforms.files import exists, make_directory, write_private_file
 from . import layout
 
 TEMPLATES = Path(__file__).parents[2] / "deploy"
@@ -135,7 +135,7 @@ class Certificates(Protocol):
 
 def is_deployment(directory: Path) -> bool:
     """Return whether `kvorum init` wrote this directory."""
-    return (directory / HOSTS).is_dir() and (directory / KEY_FILE).exists()
+    return (directory / HOSTS).is_dir() and exists(directory / KEY_FILE)
 
 
 @contextmanager
@@ -154,7 +154,7 @@ def create(
     nodes = layout.add_nodes((), hosts, nodes_per_host, last_id=0)
     text = _complete(_replace_nodes(text, nodes, ()), nodes, etcd=etcd)
     _parse(text, _load)
-    if (directory / KEY_FILE).exists() and (directory / CONFIG).exists():
+    if exists(directory / KEY_FILE) and exists(directory / CONFIG):
         raise ConfigError(
             f"{directory} already holds a cluster's keys: use --add, --remove or --update to change"
             " that cluster's files, or --output for another cluster"
@@ -193,7 +193,7 @@ def change(
     Raises:
         ConfigError: The directory was not written by `create`, or a host is invalid.
     """
-    if not all((directory / name).exists() for name in (CONFIG, KEY_FILE, ".gitignore")):
+    if not all(exists(directory / name) for name in (CONFIG, KEY_FILE, ".gitignore")):
         raise ConfigError(
             f"{directory} was not written by `kvorum init`: select that directory with --output"
         )
@@ -230,7 +230,7 @@ def write_hosts(directory: Path, config: Config, options: UnitOptions) -> None:
     key = (directory / KEY_FILE).read_text()
     for host, nodes in hosts.items():
         target = directory / HOSTS / host
-        if (target / KEY_FILE).exists() and not read_key(directory).may_replace(read_key(target)):
+        if exists(target / KEY_FILE) and not read_key(directory).may_replace(read_key(target)):
             raise ConfigError(
                 f"{target / KEY_FILE} differs from {directory / KEY_FILE}, and is not older: check"
                 " which of them the hosts use, and put that one in both places. After a recovery,"
@@ -437,7 +437,7 @@ def _write_monitoring(target: Path, config: Config, options: UnitOptions) -> Non
 
 def _write_secret(path: Path, text: str) -> None:
     """Write a file with mode 600, unless it exists."""
-    if not path.exists():
+    if not exists(path):
         _write(path, text, 0o600)
 
 

@@ -29,7 +29,7 @@ from ...host.markers import FIRST_START, LAST_ADDRESS
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory
-from ...platforms.files import write_private_file
+from ...platforms.files import exists, write_private_file
 from ..files.data_directory import GITIGNORE, check_format, has_supervisor, make_private
 from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, WrongKey
 
@@ -49,7 +49,7 @@ def check(data: Path, key: keys.ClusterKey | None) -> None:
 
     Data in another format is a `ConfigError`.
     """
-    existing = next(path for path in (data, *data.parents) if path.exists())
+    existing = next(path for path in (data, *data.parents) if exists(path))
     if not existing.is_dir():
         raise ForeignDirectory(f"{existing} is not a directory: choose another path")
     is_read_only = not existing.stat().st_mode & 0o222  # `access` would let root ignore that
@@ -63,7 +63,7 @@ def check(data: Path, key: keys.ClusterKey | None) -> None:
                 f"the node in {data} belongs to user {owner}: run as that user"
             )
     foreign = [name for name in names if not name.startswith(_SETUP_FILES)]
-    if foreign and not (data / EMBEDDED_CONFIG).exists():
+    if foreign and not exists(data / EMBEDDED_CONFIG):
         if has_supervisor(data):
             raise DirectoryLocked(
                 f"`kvorum up` is running a cluster in {data}: connect to it with kvorum.Clerk, or"
@@ -88,14 +88,14 @@ def _shares_secret(installed: keys.ClusterKey, key: keys.ClusterKey) -> bool:
 
 def is_empty(data: Path) -> bool:
     """Return whether the directory has yet to create or join a cluster."""
-    return not (data / EMBEDDED_CONFIG).exists() or FIRST_START.exists(data)
+    return not exists(data / EMBEDDED_CONFIG) or FIRST_START.exists(data)
 
 
 def create(data: Path) -> None:
     """Set up an empty directory so that its supervisor bootstraps a cluster of one node."""
-    if (data / EMBEDDED_CONFIG).exists():
+    if exists(data / EMBEDDED_CONFIG):
         return
-    if (data / keys.FILE).exists() and not FIRST_START.exists(data):
+    if exists(data / keys.FILE) and not FIRST_START.exists(data):
         raise ForeignDirectory(
             f"{data} has the {keys.FILE} of an existing cluster: pass address, join and key to join"
             " it, restore it with `kvorum bootstrap --embedded --from`, or choose an empty"

@@ -23,6 +23,7 @@ from ...host.markers import (
     UNINSTALLED,
 )
 from ...net import keys
+from ...platforms.files import exists
 from ...storage.identity import MEMBER_FILE, node_directories, read_owner
 from .data_directory import ATTACH_LOCK, GITIGNORE, GITIGNORE_TEXT, LOCK, SOCKET, try_lock
 
@@ -57,7 +58,7 @@ def lock_stopped(data: Path) -> Iterator[None]:
         )
     with ExitStack() as stack:
         for file, refusal in refusals.items():
-            if file.exists():
+            if exists(file):
                 lock = stack.enter_context(file.open("r+b"))
                 if not try_lock(lock.fileno(), fcntl.LOCK_EX):
                     raise ConfigError(refusal)
@@ -89,7 +90,7 @@ def cluster_files(data: Path, configured: Iterable[str]) -> list[Path]:
     that Kvorum has used the directory.
     """
     found = [path.name for path in node_directories(data) if read_owner(path)]
-    if not (found or keys.read_cluster_id(data) or (data / LOCK).exists()):
+    if not (found or keys.read_cluster_id(data) or exists(data / LOCK)):
         return []
     names = dict.fromkeys([*configured, *found])
     nodes = [data / f"{name}{suffix}" for suffix in ("", OLDER, DAMAGED) for name in names]

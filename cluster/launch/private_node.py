@@ -13,7 +13,7 @@ import yaml
 from ...config import CONFIG_FILE, Config, ConfigError, NodeAddress, load
 from ...host.markers import FIRST_START
 from ...net.keys import FILE as KEY_FILE
-from ...platforms.files import make_directory
+from ...platforms.files import exists, make_directory
 from ...storage.identity import has_joined
 from ..files.data_directory import (
     GITIGNORE,
@@ -96,13 +96,13 @@ def _claim(directory: Path) -> Path:
             f"{directory} holds etcd's data, which Kvorum cannot open: use another --data-dir, and"
             " copy the data with `kvorum etcd import`"
         )
-    if (directory / KEY_FILE).exists():
+    if exists(directory / KEY_FILE):
         raise ConfigError(
             f"{directory} is the data directory of a Kvorum cluster: use another --data-dir, or run"
             " `kvorum up --etcd`"
         )
     data = directory / SUBDIRECTORY
-    if read_record(data) or (any(data.glob("*")) and not (data / LOCK).exists()):
+    if read_record(data) or (any(data.glob("*")) and not exists(data / LOCK)):
         raise ConfigError(f"{data} holds other files: use another --data-dir")
     make_directory(directory)
     make_directory(data)

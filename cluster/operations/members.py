@@ -46,7 +46,7 @@ from ...kv.clerk.op.admin import remove_member, set_member, set_outage, set_zone
 from ...messages.meta import OUTAGE_MS
 from ...messages.supervisor import ChildState
 from ...net.addresses import bound_address, is_free, is_local
-from ...platforms.files import make_directory, sync_directory
+from ...platforms.files import exists, make_directory, sync_directory
 from ..embedded.directory import EVERY_INTERFACE, is_own_name
 from ..files.data_directory import has_running_node, has_supervisor
 from ..files.deletion import check_cluster, is_node_directory
@@ -244,13 +244,13 @@ class MemberChanges:
         kind = self._snapshot.kind(node.node_id)
         directory, old_data = cluster.data / name, cluster.data / f"{name}{DAMAGED}"
         is_joining = node.node_id in self._snapshot.waiting - self._snapshot.damaged
-        was_interrupted = old_data.exists() and is_joining
+        was_interrupted = exists(old_data) and is_joining
         # Behind NAT, only its directory shows that a node runs on this machine.
-        has_data = cluster.config.host.listen_address and (directory.exists() or old_data.exists())
+        has_data = cluster.config.host.listen_address and (exists(directory) or exists(old_data))
         if not (has_data or cluster.runs(node)):
             raise ConfigError(f"the data of {name} is on {node.host}: run this command there")
         check_cluster([directory], cluster.cluster_id)
-        if directory.exists() and not is_node_directory(directory):
+        if exists(directory) and not is_node_directory(directory):
             raise ConfigError(f"{directory} holds other files: check --data, or move them away")
         if kind == "voter" and len(self._snapshot.voters) <= 2:
             raise ConfigError(
@@ -261,11 +261,11 @@ class MemberChanges:
             )
         self._check_regions(safety.region_rebuild_risk, node)
         with self._outage(node) as expires_at:
-            if directory.exists() and not was_interrupted:
+            if exists(directory) and not was_interrupted:
                 self._move_aside(name, old_data, expires_at)
-            elif not old_data.exists():
+            elif not exists(old_data):
                 self._stop(name)  # the process may have outlived its directory
-        note = f"; its old data is in {old_data}" if old_data.exists() else ""
+        note = f"; its old data is in {old_data}" if exists(old_data) else ""
         if not has_supervisor(cluster.data):
             return ChangeResult(f"start {name} to resync it{note}", node, done=False)
         apply_action(cluster, "start", name)
@@ -608,7 +608,7 @@ class MemberChanges:
                 make_directory(directory)  # see `ClusterHandle.runs`
         self._check_address(node, replacing)
         was_removed = self._snapshot.kind(node.node_id) == "removed"
-        if was_removed and is_local(node.host) and directory.exists() and not self._is_empty(name):
+        if was_removed and is_local(node.host) and exists(directory) and not self._is_empty(name):
             raise ConfigError(
                 f"{name} was removed, but its old data remains: stop it, and move {directory} out"
                 " of the data directory"
@@ -688,7 +688,7 @@ class MemberChanges:
         return Config(host=HostSettings(listen_address=listen_address))
 
     def _move_aside(self, name: str, destination: Path, expires_at: float) -> None:
-        if destination.exists():
+        if exists(destination):
             raise ConfigError(
                 f"{destination} is left over from an earlier rebuild: move it away, or delete it"
                 " if you no longer need that data"

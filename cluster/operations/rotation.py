@@ -18,6 +18,7 @@ from ...client.target import operator_target
 from ...config import ConfigError, NodeAddress
 from ...messages.client import ListedMember, Status
 from ...net.keys import FILE, ClusterKey, Stage, client_port_keys, read_key, replace_key
+from ...platforms.files import exists
 from ..deployment import bundle
 from ..handle import ClusterHandle
 from ..status.members import GRACE_S, LocalMonitor
@@ -106,7 +107,7 @@ def install(cluster: ClusterHandle, key: ClusterKey) -> None:
     replace_key(cluster.data, key)
     if bundle.is_deployment(cluster.data):
         bundle.update_keys(cluster.data)
-    if local := {node.name for node in cluster.config.nodes if (cluster.data / node.name).exists()}:
+    if local := {node.name for node in cluster.config.nodes if exists(cluster.data / node.name)}:
         poll_nodes(cluster, key, local)
 
 

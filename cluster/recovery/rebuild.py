@@ -34,7 +34,7 @@ from ...messages.payload import (
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
 from ...net.keys import read_cluster_id, read_key
-from ...platforms.files import sync, write_private_file
+from ...platforms.files import exists, sync, write_private_file
 from ...raft.membership import memberships_in
 from ...storage.boot import RecoveredState, load_region
 from ...storage.directory import NodeDirectory, copy_node, lock_node, open_environments
@@ -115,7 +115,7 @@ def recover_cluster(
             if into is not None:
                 before_copying(recovery)
                 _copy(directory, name, into, known, recovery)
-                if (data / EMBEDDED_CONFIG).exists():
+                if exists(data / EMBEDDED_CONFIG):
                     write_private_file(into / EMBEDDED_CONFIG, (data / EMBEDDED_CONFIG).read_text())
             return recovery
     except (Damaged, CorruptRecord, ReadFailed) as error:
@@ -131,7 +131,7 @@ def recover_cluster(
 def _cluster_of(data: Path, name: str) -> str:
     """Return the cluster ID in a node's own directory, because cluster.key may be lost."""
     path = data / name
-    if not path.exists():
+    if not exists(path):
         raise ConfigError(NO_DATA.format(name=name, data=data))
     owner = read_owner(path)
     if owner is None:

@@ -13,14 +13,14 @@ from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host import members_file
 from ...host.audit import audit_files
 from ...net import keys
-from ...platforms.files import make_directory, sync, sync_directory
+from ...platforms.files import exists, make_directory, sync, sync_directory
 from ..files import deletion
 from ..files.data_directory import RECOVERY_MARKER, make_private, try_lock
 
 
 def check_recovery_target(data: Path) -> None:
     """Raise `ConfigError` unless `data` is missing, empty or left by an unfinished recovery."""
-    if not data.exists() or (data / RECOVERY_MARKER).exists():
+    if not exists(data) or exists(data / RECOVERY_MARKER):
         return
     if not data.is_dir() or any(path.name != "lost+found" for path in data.iterdir()):
         raise ConfigError(f"{data} already exists: choose another directory with --into")
@@ -43,7 +43,7 @@ def recovery_target(data: Path, name: str) -> Iterator[None]:
             earlier_cluster, _, earlier_name = earlier.partition(" ")
             _delete_attempt(data, earlier_cluster, earlier_name)
         for path in _files_of_attempt(data, name):
-            if path.exists():
+            if exists(path):
                 raise _not_ours(path)
         key = keys.new_key()
         marker.truncate(0)
@@ -71,9 +71,9 @@ def _files_of_attempt(data: Path, name: str) -> list[Path]:
 
 def _delete_attempt(data: Path, cluster_id: str, name: str) -> None:
     node = data / name
-    if (data / keys.FILE).exists() and keys.read_cluster_id(data) != cluster_id:
+    if exists(data / keys.FILE) and keys.read_cluster_id(data) != cluster_id:
         raise _not_ours(data / keys.FILE)
-    if node.exists() and not deletion.is_node_directory(node):
+    if exists(node) and not deletion.is_node_directory(node):
         raise _not_ours(node)
     deletion.check_cluster([node], cluster_id)
     deletion.delete(_files_of_attempt(data, name))

@@ -7,7 +7,7 @@ storage/damage.py marks a damaged database, and cluster/recovery/target.py locks
 from pathlib import Path
 from typing import NamedTuple
 
-from ...platforms.files import sync_directory, write_private_file
+from ...platforms.files import exists, sync_directory, write_private_file
 
 
 class Marker(NamedTuple):
@@ -16,7 +16,7 @@ class Marker(NamedTuple):
     name: str
 
     def exists(self, directory: Path) -> bool:
-        return (directory / self.name).exists()
+        return exists(directory / self.name)
 
     def read(self, directory: Path) -> str:
         """Return the file's text, which is empty if there is no file."""

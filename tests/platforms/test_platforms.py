@@ -170,6 +170,20 @@ def test_a_client_needs_no_zstd():
     assert (result.returncode, result.stderr) == (0, "")
 
 
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EIO])
+def test_a_file_that_cannot_be_examined_does_not_count_as_missing(tmp_path, monkeypatch, code):
+    def fail(_path):
+        raise OSError(code, os.strerror(code))
+
+    (tmp_path / "file").touch()
+    assert files.exists(tmp_path / "file")
+    assert not files.exists(tmp_path / "other") and not files.exists(tmp_path / "file/inner")
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "stat", fail)
+        with pytest.raises(OSError, match=os.strerror(code)):
+            files.exists(tmp_path / "file")
+
+
 def test_each_new_directory_is_synced_into_its_parent(tmp_path, monkeypatch):
     synced: list[Path] = []
     monkeypatch.setattr(files, "sync_directory", synced.append)
