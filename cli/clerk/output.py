@@ -6,7 +6,7 @@ import shutil
 import sys
 from collections.abc import Iterable
 from datetime import datetime
-from itertools import islice
+from itertools import batched
 from json import JSONEncoder
 from typing import Any, NamedTuple
 
@@ -109,8 +109,7 @@ def write_columns(items: Iterable[Item]) -> None:
     """Write keys and values in two columns, truncated to fit the terminal."""
     columns = shutil.get_terminal_size().columns
     width = 0
-    remaining = iter(items)
-    while batch := list(islice(remaining, ALIGNMENT_BATCH)):
+    for batch in batched(items, ALIGNMENT_BATCH, strict=False):
         keys = [_escape(item.key, columns) for item in batch]
         width = max(width, *map(cell_len, keys))
         for key, item in zip(keys, batch, strict=True):

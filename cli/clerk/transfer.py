@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cache
-from itertools import islice
+from itertools import batched
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
@@ -95,7 +95,7 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
         bar.count_in_background(lambda: query.count_keys(session.clerk).result)
         items = query.scan(clerk)
         read_expiries = _expiry_reader(clerk, query.consistency)
-        while batch := list(islice(items, PROGRESS_KEYS)):
+        for batch in batched(items, PROGRESS_KEYS, strict=False):
             expiries = read_expiries([item for item in batch if item.deadline_ms])
             file.writelines(_format_line(item, expiries.get(item.key)) for item in batch)
             keys += len(batch)
