@@ -9,7 +9,7 @@ from datetime import timedelta
 from fractions import Fraction
 from typing import Any, assert_type
 
-from kvorum import AsyncClerk, Clerk, Codec, Event, Item, op
+from kvorum import AsyncClerk, Cache, Clerk, Codec, Event, Item, Watch, op
 
 
 def values_follow_the_codec(fractions: Codec[Fraction]) -> None:
@@ -35,6 +35,14 @@ async def async_methods_have_the_same_types(db: AsyncClerk) -> None:
     assert_type(db.submit(op.increment("a")), asyncio.Future[int])
     async with db.lease(10) as lease:
         await db.put("a", "1", lease=lease)
+
+
+def value_types_are_invariant(db: Clerk[int], item: Item[int], event: Event[int]) -> None:
+    _db: Clerk[object] = db  # type: ignore[assignment]
+    _item: Item[object] = item  # type: ignore[assignment]
+    _event: Event[object] = event  # type: ignore[assignment]
+    _watch: Watch[object] = db.watch()  # type: ignore[assignment]
+    _cache: Cache[object] = db.cache("prefix")  # type: ignore[assignment]
 
 
 def mistakes_are_rejected(db: Clerk) -> None:
