@@ -5,6 +5,7 @@ Without these checks, its work would count as done.
 """
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 from functools import partial
 
@@ -15,6 +16,11 @@ def is_coroutine_function(function: object) -> bool:
     Any other callable may still return a coroutine, as `lambda job: send(job, server)` can.
     """
     return _is_kind(function, inspect.iscoroutinefunction)
+
+
+def signature_of(function: Callable[..., object]) -> inspect.Signature:
+    """Like `inspect.signature`, but accept annotations whose names only a type checker imports."""
+    return inspect.signature(function, annotation_format=Format.FORWARDREF)
 
 
 def check_not_generator(function: object, role: str) -> None:

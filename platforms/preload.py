@@ -7,8 +7,6 @@ log therefore import this module.
 
 # ruff: noqa: F401
 
-import _colorize  # for traceback
-import _suggestions  # type: ignore[import-not-found]  # for traceback
 import annotationlib  # for typing
 import ast  # for traceback
 import copy  # for collections and dataclasses
@@ -19,3 +17,9 @@ import inspect  # for contextlib and traceback
 import shutil  # for pathlib
 import tokenize  # for linecache
 import unicodedata  # for traceback
+from contextlib import suppress
+
+with suppress(ImportError):  # these are private, so a later Python may lack them
+    import _ast_unparse  # type: ignore[import-not-found]  # for annotations with undefined names
+    import _colorize  # for traceback
+    import _suggestions  # type: ignore[import-not-found]  # for traceback

@@ -1,7 +1,6 @@
 """A durable job queue with at-least-once delivery. keys.py describes its keys."""
 
 import asyncio
-import inspect
 import logging
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
@@ -10,7 +9,7 @@ from typing import Any, Literal, Self, TypedDict, Unpack, overload
 
 from ...client.clerk import AsyncClerk
 from ...client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
-from ...client.functions import check_not_generator
+from ...client.functions import check_not_generator, signature_of
 from ...client.recipes.base import check_clerk, clean_up, renew_if_overdue
 from ...client.recipes.common import check_count, key_prefix
 from ...client.recipes.deadline import LEAVE_S, RETRY_S, Deadline
@@ -268,7 +267,7 @@ class AsyncQueue[V = bytes]:
             check_can_start_children()
         check_not_generator(handler, "a handler")
         with suppress(ValueError):  # some built-in functions have no signature
-            inspect.signature(handler).bind(None)
+            signature_of(handler).bind(None)
         grace_s = delay_ms(grace, "grace") / 1000
         options = WorkOptions(
             handler, concurrency, grace_s, self._time_limit, processes, max_jobs_per_child

@@ -4,7 +4,6 @@ Each job has one state, which every process changes by compare-and-swap. That is
 one claimant, whatever the clocks say.
 """
 
-import inspect
 import math
 from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
@@ -14,7 +13,7 @@ from typing import Literal, NamedTuple
 from msgspec import Struct, field, json
 from msgspec.structs import replace
 
-from ...client.functions import check_not_generator
+from ...client.functions import check_not_generator, signature_of
 from ...kv.clerk.op import Duration, Item
 from ...kv.clerk.op.values import to_seconds
 from .schedules import CLOCK_ERROR_MS, NEVER_MS, Schedule, to_datetime
@@ -310,7 +309,7 @@ def takes_run(function: Callable[..., object]) -> bool:
     """Return whether a job's function has a required parameter, or a first one named `run`."""
     check_not_generator(function, "a job")
     try:
-        signature = inspect.signature(function)
+        signature = signature_of(function)
     except ValueError:  # some built-in functions have none
         return False
     with suppress(TypeError):

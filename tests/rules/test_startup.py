@@ -106,8 +106,12 @@ assert set(sys.modules) == loaded, set(sys.modules) - loaded
 from kvorum.jobs import AsyncScheduler, Queue, Scheduler
 
 loaded = set(sys.modules)
+
+def handle(job: Undefined[bytes] | None):  # as if it were imported only for a type checker
+    called.set()
+
 queue = Queue(db, "name")
-with queue.work(lambda job: called.set(), background=True):
+with queue.work(handle, background=True):
     queue.put("job")
     assert called.wait(60)
 
