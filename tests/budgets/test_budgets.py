@@ -17,30 +17,30 @@ pytestmark = pytest.mark.slow
 TOLERANCE = 1.1
 
 BUDGETS = {
-    "put-1": Work(calls=519, written_bytes=2_051),
-    "put-1000": Work(calls=35.2, written_bytes=2_077),
-    "txn-1": Work(calls=589, written_bytes=2_174),
-    "txn-1000": Work(calls=102.1, written_bytes=2_200),
-    "get-1": Work(calls=200, written_bytes=0),
-    "get-1000": Work(calls=27.6, written_bytes=0),
-    "scan-1": Work(calls=291, written_bytes=0),
-    "scan-1000": Work(calls=0.55, written_bytes=0),
-    "watch-1": Work(calls=753, written_bytes=2_174),
-    "watch-100": Work(calls=73, written_bytes=22),
+    "put-1": Work(calls=556, written_bytes=2_066),
+    "put-1000": Work(calls=37.6, written_bytes=1_960),
+    "txn-1": Work(calls=630, written_bytes=2_189),
+    "txn-1000": Work(calls=109.3, written_bytes=2_083),
+    "get-1": Work(calls=212, written_bytes=0),
+    "get-1000": Work(calls=30.1, written_bytes=0),
+    "scan-1": Work(calls=303, written_bytes=0),
+    "scan-1000": Work(calls=0.6, written_bytes=0),
+    "watch-1": Work(calls=788, written_bytes=2_189),
+    "watch-100": Work(calls=76.4, written_bytes=22),
 }
-"""Recorded with Python 3.11 and pages of 4 KiB. Later versions inline comprehensions."""
+"""Recorded with Python 3.15 and pages of 4 KiB."""
 
 SHARDED_BUDGETS = {
     "3x12": {
-        "get": Counts(calls=28.2, messages=0.71, messages_max=0.74, syncs=0, client_calls=75.4),
+        "get": Counts(calls=29.6, messages=0.72, messages_max=0.73, syncs=0, client_calls=79.5),
         "put": Counts(
-            calls=60.3, messages=0.81, messages_max=0.83, syncs=0.0395, client_calls=81.4
+            calls=60.6, messages=0.79, messages_max=0.81, syncs=0.0385, client_calls=84.5
         ),
     },
     "9x9": {
-        "get": Counts(calls=9.5, messages=0.3, messages_max=0.32, syncs=0, client_calls=75.3),
+        "get": Counts(calls=10.1, messages=0.27, messages_max=0.3, syncs=0, client_calls=79.3),
         "put": Counts(
-            calls=18.3, messages=0.28, messages_max=0.32, syncs=0.0215, client_calls=81.2
+            calls=19.6, messages=0.28, messages_max=0.31, syncs=0.0175, client_calls=84.4
         ),
     },
 }
