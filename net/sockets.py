@@ -123,7 +123,11 @@ def local_monitor(socket: Socket, events: int) -> Socket:
     endpoint = f"inproc://{os.urandom(8).hex()}"
     monitor: Socket = socket.context.socket(zmq.PAIR)
     _set(monitor, _OPTIONS)
-    socket.monitor(endpoint, events)
+    try:
+        socket.monitor(endpoint, events)
+    except zmq.ZMQError:  # its end of the pair needs a descriptor too
+        monitor.close()
+        raise
     monitor.connect(endpoint)
     return monitor
 

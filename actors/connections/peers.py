@@ -9,7 +9,6 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from errno import EMFILE, ENFILE
-from functools import partial
 from threading import Event
 
 import zmq
@@ -216,10 +215,9 @@ class PeerTransport:
 
     def _dial(self, address: str) -> tuple[Dialer, Dialer]:
         """Open both connections to a node, or neither."""
-        connect = partial(self._connect, address)
-        connection = Dialer(connect, self._server_keys)
+        connection = Dialer(self._create_socket, address, self._server_keys)
         try:
-            return connection, Dialer(connect, self._server_keys)
+            return connection, Dialer(self._create_socket, address, self._server_keys)
         except zmq.ZMQError:
             connection.close()
             raise
@@ -233,13 +231,9 @@ class PeerTransport:
                 raise
             return None
 
-    def _connect(self, address: str, server_key: bytes) -> Socket:
+    def _create_socket(self, server_key: bytes) -> Socket:
         keys = self._own_keys._replace(server=server_key)
-        return tcp_dealer(self._context, address, RECEIVED_BYTES_MAX, keys)
-
-    def _resend(self, connection: Dialer, frame: bytes) -> bool:
-        """Retry a failed send, in case the node has changed to another key."""
-        return connection.redial(self._server_keys) and send(connection.socket, [frame])
+        return tcp_dealer(self._context, "", RECEIVED_BYTES_MAX, keys)
 
     def set_endpoints(self, endpoints: Mapping[int, str]) -> None:
         """Update the addresses of the other nodes, and reconnect where an address has changed.
@@ -332,8 +326,10 @@ class PeerTransport:
     def send(
         self, messages: Iterable[PeerMessage], servers: Callable[[], Mapping[int, int]] = dict
     ) -> set[int]:
-        """Send Raft messages, and return the IDs of servers whose send queue was full.
+        """Send Raft messages, and return the IDs of servers to which there is no connection.
 
+        A full send queue drops messages too, but that is not reported. Raft would resend all that
+        is still queued, and it finds the gap anyway once the follower rejects a later append.
         Messages to a server with no known address are dropped without being reported.
 
         A node has a different server ID in each Raft group, but the transport addresses it by its
@@ -361,15 +357,31 @@ class PeerTransport:
                 continue  # the peer's address or incarnation is unknown
             incarnations = (self._state.incarnation, incarnation)
             for frame in pack_messages(self._cluster, self._server, peer, incarnations, batch):
-                is_sent = send(connection.socket, [frame]) or self._resend(connection, frame)
-                if is_sent:
-                    self._traffic[node].on_sent(len(frame), batch)
-                else:
-                    self._traffic[node].on_send_failed(batch)
+                if not self._send_frame(connection, node, frame, batch, is_bulk=is_bulk):
                     lost.add(peer)
-                if not is_bulk:
-                    (self.unreachable.discard if is_sent else self.unreachable.add)(node)
         return lost
+
+    def _send_frame(
+        self,
+        connection: Dialer,
+        node: int,
+        frame: bytes,
+        batch: list[PeerMessage],
+        *,
+        is_bulk: bool,
+    ) -> bool:
+        """Send or drop a frame, and return whether the connection is up."""
+        is_sent = send(connection.socket, [frame])
+        is_up = is_sent or connection.redial(self._server_keys)
+        if is_up and not is_sent:  # the node may have changed to another key
+            is_sent = send(connection.socket, [frame])
+        if is_sent:
+            self._traffic[node].on_sent(len(frame), batch)
+        else:
+            self._traffic[node].on_send_failed(batch)
+        if not is_bulk:
+            (self.unreachable.discard if is_sent else self.unreachable.add)(node)
+        return is_up
 
     def send_hellos(self, hellos: Iterable[PeerHello]) -> None:
         """Send the handshakes with which new nodes form or join a cluster. Losses are ignored."""

@@ -41,7 +41,7 @@ class NodeProbe:
         self._endpoint = endpoint
         self._encryption = encryption
         self._address = resolve(endpoint)
-        self._dialer = Dialer(self._connect, encryption.server_keys(endpoint))
+        self._dialer = Dialer(self._create_socket, self._address, encryption.server_keys(endpoint))
         self._active_at = time.monotonic()
         self._request_due = 0.0
 
@@ -63,7 +63,7 @@ class NodeProbe:
         if self._address != previous or is_silent:
             # libzmq never retries a failed handshake, and would queue requests for a paused node.
             self._dialer.close()
-            self._dialer = Dialer(self._connect, server_keys)
+            self._dialer = Dialer(self._create_socket, self._address, server_keys)
             self._active_at, self.status = now, None
         if now >= self._request_due and send(self._dialer.socket, [encode(MembersRequest(1))]):
             send(self._dialer.socket, [encode(StatusRequest(2))])
@@ -73,9 +73,9 @@ class NodeProbe:
         """Close the connection."""
         self._dialer.close()
 
-    def _connect(self, server_key: bytes) -> Socket:
+    def _create_socket(self, server_key: bytes) -> Socket:
         keys = connection_keys(server_key)
-        return tcp_dealer(self._context, self._address, REPLY_BYTES_MAX, keys)
+        return tcp_dealer(self._context, "", REPLY_BYTES_MAX, keys)
 
     def _on_reply(self, frame: bytes, now: float) -> None:
         try:

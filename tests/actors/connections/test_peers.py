@@ -6,6 +6,7 @@ import socket
 import time
 from contextlib import ExitStack, closing
 from random import Random
+from tempfile import TemporaryDirectory
 from threading import Event
 
 import pytest
@@ -13,6 +14,7 @@ import zmq
 
 from kvorum.actors.connections import peers
 from kvorum.actors.connections.peers import PeerTransport
+from kvorum.actors.loop import send
 from kvorum.messages.envelope import pack_hello, pack_messages, unpack_envelope, unpack_messages
 from kvorum.messages.hello import NODE_IDS, MemberStage, MemberState, PeerHello
 from kvorum.messages.peer import (
@@ -25,7 +27,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.net import dialer
 from kvorum.net.keys import make_key, peer_port_keys
-from kvorum.net.sockets import tcp_dealer
+from kvorum.net.sockets import Context, tcp_dealer
 from kvorum.raftstore.bootstrap import Bootstrap
 from tests.support.needs import needs_loopback_range
 from tests.support.relay import Relay
@@ -132,6 +134,16 @@ def test_a_partitioned_node_silently_drops_all_traffic(transports):
     assert transport.send([HEARTBEAT]) == set()
     partitioned.clear()
     assert transport.receive([b"22", frame])[0] == [message]
+
+
+def test_a_full_queue_is_not_reported_as_a_lost_connection(transports, monkeypatch):
+    """Raft would resend the entries that are still queued."""
+    _, make = transports
+    transport = make(MemberState(11, MemberStage.INITIAL, ((1, 11), (2, 22))))
+    monkeypatch.setattr(dialer.Dialer, "redial", lambda *_: True)
+
+    assert transport.send([APPEND]) == set()
+    assert dict(transport.counters())["peer_send_failures_2"] == 1
 
 
 def test_a_waiting_node_ignores_raft_messages(transports):
@@ -264,10 +276,9 @@ class ScarceContext(zmq.Context[zmq.Socket[bytes]]):
         return {id(each) for each in self.created if not each.closed}
 
 
-@pytest.mark.parametrize("free", [0, 1])
-@pytest.mark.parametrize("reason", ["stuck", "moved", "down"])
-def test_a_dial_is_repeated_later_if_it_lacks_a_descriptor(tmp_path, monkeypatch, reason, free):
-    """Each dial needs two sockets: the two connections, or a probe and its monitor."""
+@pytest.mark.parametrize(("reason", "needed"), [("stuck", 4), ("moved", 4), ("down", 2)])
+def test_a_dial_is_repeated_later_if_it_lacks_a_descriptor(tmp_path, monkeypatch, reason, needed):
+    """A dial opens two connections or one probe, and a monitor for each."""
     key = make_key(tmp_path)
     member_state = MemberState(11, MemberStage.INITIAL, ((1, 11), (2, 22)))
     bootstrap = Bootstrap(1, {2}, 0, member_state, Random(1))
@@ -285,26 +296,67 @@ def test_a_dial_is_repeated_later_if_it_lacks_a_descriptor(tmp_path, monkeypatch
         }[reason]
         before = context.open_sockets()
 
-        context.free = free
-        dial()
-        assert context.open_sockets() == before
+        for free in range(needed):
+            context.free = free
+            dial()
+            assert context.open_sockets() == before
 
-        context.free = 2
+        context.free = needed
         dial()
-        assert len(context.open_sockets() - before) == 2
+        assert len(context.open_sockets() - before) == needed
+
+
+def plain_dialer(context: Context, address: str) -> dialer.Dialer:
+    return dialer.Dialer(lambda _key: tcp_dealer(context, "", 4_096, None), address, [b""])
 
 
 def test_a_socket_that_is_down_is_kept_until_a_descriptor_is_free(monkeypatch):
-    def connect(_key: bytes) -> zmq.Socket[bytes]:
-        return tcp_dealer(context, "127.0.0.1:1", 1, None)
-
-    with ScarceContext() as context, closing(dialer.Dialer(connect, [b""])) as connection:
+    with ScarceContext() as context, closing(plain_dialer(context, "127.0.0.1:1")) as connection:
         monkeypatch.setattr(dialer, "DOWN_S_MAX", 0)
-        old = connection.socket
-        context.free = 0
-        connection.redial([b""])
-        assert connection.socket is old and not old.closed
+        before = context.open_sockets()
+        for free in range(2):
+            context.free = free
+            connection.redial([b""])
+            assert context.open_sockets() == before
 
-        context.free = 1
+        context.free = 2
         connection.redial([b""])
-        assert context.open_sockets() == {id(connection.socket)} != {id(old)}
+        assert id(connection.socket) in context.open_sockets()
+        assert context.open_sockets().isdisjoint(before)
+
+
+def test_a_dial_leaves_no_socket_open_if_only_the_monitor_lacks_a_descriptor():
+    """The monitor needs another socket inside libzmq."""
+    with ScarceContext() as context:
+        context.set(zmq.MAX_SOCKETS, 2)
+        with pytest.raises(zmq.ZMQError):
+            plain_dialer(context, "127.0.0.1:1")
+        assert context.open_sockets() == set()
+
+
+def test_a_connection_with_a_full_queue_is_kept_until_it_breaks(monkeypatch):
+    """TCP would give up on a receiver that reads nothing, so this uses a Unix socket."""
+
+    def is_full() -> bool:
+        while send(busy, [bytes(1_000)]):
+            pass
+        return not busy.poll(100, zmq.POLLOUT)
+
+    with (
+        TemporaryDirectory() as directory,
+        zmq.Context() as context,
+        context.socket(zmq.ROUTER) as other,
+        closing(plain_dialer(context, f"{directory}/port")) as connection,
+    ):
+        other.setsockopt(zmq.RCVHWM, 1)
+        other.bind(f"ipc://{directory}/port")
+        until(lambda: connection.redial([b""]) and connection.socket.poll(0, zmq.POLLOUT))
+        busy = connection.socket
+        until(is_full)
+
+        monkeypatch.setattr(dialer, "DOWN_S_MAX", 0)
+        stays(lambda: connection.redial([b""]) and connection.socket is busy, 0.2)
+
+        other.close(linger=0)
+        until(lambda: not connection.redial([b""]))
+        assert busy.closed
