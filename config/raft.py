@@ -27,7 +27,7 @@ TRANSFER_TIMEOUT_MS = 300
 """A leadership transfer is aborted after this long (thesis §3.10)."""
 
 SNAPSHOT_RETRY_MS = 200
-"""Unacknowledged snapshot chunks are resent after this long."""
+"""After this long without an acknowledgement, a leader checks whether chunks were lost."""
 
 
 def raft_config(config: Config) -> RaftConfig:

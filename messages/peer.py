@@ -14,6 +14,7 @@ Differences from the paper:
 - RequestVote has a `leadership_transfer` flag, which makes servers vote even though they have an
   active leader (thesis §3.10).
 - InstallSnapshot includes the membership as of its last index. Its data is opaque to Raft.
+- An empty AppendEntries can be a probe, which finds out whether snapshot chunks were lost.
 
 The messages defined after TimeoutNow are not part of Raft; they only share its connections.
 """
@@ -28,6 +29,9 @@ SYSTEM_REGION = 0
 
 COMMAND, NOOP, MEMBERSHIP = 0, 1, 2
 """Entry kinds: a client command, a new leader's no-op, a membership. Never renumber them."""
+
+SNAPSHOT_PROBE_MIN = 10**15
+"""No log reaches this index. A `prev_log_index` of at least this value marks a snapshot probe."""
 
 
 class Entry(NamedTuple):

@@ -6,7 +6,14 @@ each follower.
 """
 
 from ..messages.codec import ENTRIES_MAX
-from ..messages.peer import AppendEntries, AppendEntriesReply, Entry, Heartbeat, HeartbeatReply
+from ..messages.peer import (
+    SNAPSHOT_PROBE_MIN,
+    AppendEntries,
+    AppendEntriesReply,
+    Entry,
+    Heartbeat,
+    HeartbeatReply,
+)
 from . import membership, reads, snapshot, transfer
 from .roles import reset_to_follower
 from .state.progress import REPLICATE, Progress, ProgressState
@@ -126,6 +133,8 @@ def on_append_entries_reply(raft: Raft, message: AppendEntriesReply) -> None:
     progress = raft.progress[message.source]
     if message.success:
         _on_success(raft, progress, message.match_index)
+    elif message.prev_log_index >= SNAPSHOT_PROBE_MIN:
+        snapshot.on_probe_reply(raft, message)
     elif progress.state is ProgressState.REPLICATE:
         if message.prev_log_index > progress.match_index:
             progress.become_probe()

@@ -7,13 +7,15 @@ indexes advance only once the snapshot is durable.
 
 from ..messages.peer import (
     NOBODY,
+    SNAPSHOT_PROBE_MIN,
+    AppendEntries,
     AppendEntriesReply,
     InstallSnapshot,
     InstallSnapshotReply,
     Snapshot,
 )
 from . import membership
-from .state.progress import Progress, ProgressState
+from .state.progress import OutgoingSnapshot, Progress, ProgressState
 from .state.record import IncomingSnapshot, Raft, Role, header, send, send_when_durable
 
 
@@ -86,12 +88,8 @@ def snapshot_sent(raft: Raft, message: InstallSnapshot, expected_bytes: int = 0)
         return
     expected = (install.snapshot.last_included_index, install.sent_offset)
     if (message.last_included_index, message.offset) == expected:
-        install.sent_offset += len(message.data)
-        install.all_sent = message.done
-        install.chunk_requested = False
+        install.on_sent(len(message.data), done=message.done)
         install.expected_bytes = expected_bytes
-        if message.done:
-            install.total_bytes = install.sent_offset
 
 
 def snapshot_failed(raft: Raft, peer: int) -> None:
@@ -107,7 +105,7 @@ def snapshot_failed(raft: Raft, peer: int) -> None:
 def on_install_snapshot_reply(raft: Raft, message: InstallSnapshotReply) -> None:
     """Record the snapshot bytes that a follower acknowledged, so that more chunks can be sent.
 
-    A reply that acknowledges nothing new does not trigger a resend; the retransmission timer does.
+    A reply that acknowledges nothing new does not trigger a resend; only `on_tick` does.
     Otherwise every delayed reply would resend all chunks in flight.
     """
     progress = raft.progress[message.source]
@@ -120,17 +118,45 @@ def on_install_snapshot_reply(raft: Raft, message: InstallSnapshotReply) -> None
 
 
 def on_tick(raft: Raft) -> None:
-    """Resend snapshot chunks that a follower has not acknowledged in time.
+    """Probe a follower that acknowledges no chunk in time, and resend the chunks if they are lost.
 
-    Chunks are resent only to followers that have recently sent some message. The others may be
-    down, and each retry sends many chunks.
+    A timeout does not prove a loss: on a slow link, the chunks are still queued, and duplicates
+    would delay them further. A connection keeps its order, so the leader sends a small probe behind
+    the chunks. Once that is answered, each of them has either arrived or been lost.
+
+    Nothing is sent to a follower that has been silent recently, because it may be down.
     """
-    for progress in raft.progress.values():
+    for server, progress in raft.progress.items():
         install = progress.install
-        if install is not None and progress.recent_active:
-            install.idle_ticks += 1
-            if install.idle_ticks >= install.backoff * raft.config.snapshot_retry_ticks:
-                install.resume()
+        if install is None:
+            continue
+        install.idle_ticks += 1
+        timeout = install.backoff * raft.config.snapshot_retry_ticks
+        if install.idle_ticks < timeout or not progress.recent_active:
+            continue
+        install.on_timeout()
+        if install.resend_due:
+            install.resume()
+        else:
+            _send_probe(raft, server, install)
+
+
+def _send_probe(raft: Raft, server: int, install: OutgoingSnapshot) -> None:
+    """Send an empty AppendEntries whose `prev_log_index` is beyond every log.
+
+    The follower rejects it, and the rejection repeats that index. The index can therefore serve as
+    the probe's number, which tells its answer from that to a probe that preceded some chunks.
+    """
+    probe = SNAPSHOT_PROBE_MIN + raft.clock
+    send(raft, AppendEntries(*header(raft, server), probe, 0, 0, ()))
+    install.on_probe_sent(probe)
+
+
+def on_probe_reply(raft: Raft, message: AppendEntriesReply) -> None:
+    """Handle the rejection of a snapshot probe, which may arrive after the transfer has ended."""
+    install = raft.progress[message.source].install
+    if install is not None:
+        install.on_probe_answered(message.prev_log_index)
 
 
 def on_install_snapshot(raft: Raft, message: InstallSnapshot) -> None:

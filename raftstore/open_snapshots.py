@@ -70,6 +70,6 @@ class OpenSnapshots:
 
 def _has_started_over(transfer: _Transfer) -> bool:
     install = transfer.install
-    # Raft also returns to offset 0 to probe a follower that is installing the whole snapshot.
+    # Raft also returns to offset 0 if the report of a finished installation was lost.
     was_partial = transfer.stored_bytes not in (0, install.total_bytes)
     return was_partial and install.next_offset == 0

@@ -13,8 +13,11 @@ from enum import Enum
 
 from ...messages.peer import Snapshot
 
-BACKOFF_MAX = 16
-"""The longest retransmission timeout for snapshot chunks, in units of snapshot_retry_ticks."""
+BACKOFF_MAX = 4
+"""The longest timeout of a snapshot transfer, in units of snapshot_retry_ticks.
+
+It is small because a transfer takes four timeouts to start over after the follower's restart.
+"""
 
 
 class ProgressState(Enum):
@@ -41,25 +44,58 @@ class OutgoingSnapshot:
     all_sent: bool = False
     total_bytes: int = 0  # known once the last chunk has been sent
     expected_bytes: int = 0  # the driver's estimate of total_bytes, for display only
-    idle_ticks: int = 0  # since the last acknowledgement
-    backoff: int = 1  # retransmission timeout, in units of snapshot_retry_ticks
+    idle_ticks: int = 0  # since the timer was last restarted
+    backoff: int = 1  # the timeout, in units of snapshot_retry_ticks
+    first_probe: int | None = None  # the first probe since the latest chunk or acknowledgement
+    resend_due: bool = False  # that probe or a later one was answered
+
+    def on_sent(self, size: int, *, done: bool) -> None:
+        """Record that the chunk at `sent_offset` was sent."""
+        self.sent_offset += size
+        self.all_sent = done
+        self.chunk_requested = False
+        if done:
+            self.total_bytes = self.sent_offset
+        self._forget_probes()
 
     def on_acknowledged(self, next_offset: int) -> None:
         """Record that the follower has stored all snapshot bytes before `next_offset`."""
         self.acked_offset = next_offset
         self.idle_ticks = 0
         self.backoff = 1
+        self._forget_probes()
+
+    def on_timeout(self) -> None:
+        """Restart the timer, and double the timeout."""
+        self.idle_ticks = 0
+        self.backoff = min(2 * self.backoff, BACKOFF_MAX)
+
+    def on_probe_sent(self, probe: int) -> None:
+        """Record the number of a probe. Later probes have higher numbers."""
+        if self.first_probe is None:
+            self.first_probe = probe
+
+    def on_probe_answered(self, probe: int) -> None:
+        """Schedule a resend if this answer shows that no chunk is still on its way.
+
+        The chunks may be waiting for the follower's disk, so it gets one more whole timeout.
+        """
+        if self.first_probe is not None and probe >= self.first_probe and not self.resend_due:
+            self.resend_due = True
+            self.idle_ticks = 0
 
     def resume(self) -> None:
-        """Prepare to resend the unacknowledged chunks, and double the retransmission timeout."""
+        """Prepare to resend the unacknowledged chunks."""
         if self.next_offset == self.total_bytes:
             # The follower has every chunk but never reported the installation. It may have crashed.
             self.next_offset = 0
         self.acked_offset = self.sent_offset = self.next_offset
         self.chunk_requested = self.all_sent = False
-        self.idle_ticks = 0
-        # The backoff keeps duplicate chunks from congesting a slow link.
-        self.backoff = min(2 * self.backoff, BACKOFF_MAX)
+        self._forget_probes()
+
+    def _forget_probes(self) -> None:
+        self.first_probe = None
+        self.resend_due = False
 
 
 @dataclass(slots=True)

@@ -82,7 +82,7 @@ class RaftConfig(NamedTuple):
     apply_bytes_max: int = 4_194_304  # entry bytes given to the driver but not yet applied
     reads_max: int = 65_536  # pending reads; beyond this, reads are refused as OVERLOADED
     snapshot_window_bytes: int = 4_194_304  # unacknowledged snapshot bytes per follower
-    snapshot_retry_ticks: int = 20  # initial retransmission timeout for snapshot chunks
+    snapshot_retry_ticks: int = 20  # the first timeout of a snapshot transfer
     log_trailing_entries: int = 10_000  # applied entries kept for followers that lag slightly
     log_trailing_bytes: int = 33_554_432  # size limit for those trailing entries
     log_behind_bytes_max: int = 134_217_728  # a follower further behind than this gets a snapshot

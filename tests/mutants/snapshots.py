@@ -97,6 +97,14 @@ MUTANTS = (
         "tests/paper/test_7_snapshots.py::test_lost_chunk_is_retransmitted",
     ),
     in_snapshot(
+        "queued-chunks-resent",
+        "flow control",
+        "if install.resend_due:",
+        "if install:",
+        "Duplicate chunks clog a slow link, and the snapshot never arrives.",
+        "tests/raft/test_slow_link.py::test_a_snapshot_is_sent_once_and_keeps_the_link_busy",
+    ),
+    in_snapshot(
         "snapshot-without-a-window",
         "flow control",
         "if install.sent_offset - install.acked_offset < raft.config.snapshot_window_bytes:",

@@ -15,6 +15,9 @@ from kvorum.raft.state.record import Refusal
 from tests.support.network import PAPER, Server, commands, trio
 
 SHORT_LOG = PAPER._replace(log_trailing_entries=0, log_behind_bytes_max=0)
+
+RESEND_TICKS = 3 * SHORT_LOG.snapshot_retry_ticks
+"""One timeout before the probe, and a doubled one after its answer."""
 """Settings that compact the whole log up to each saved state."""
 
 MEMBERS = Membership(voters=(1, 2, 3, 4))
@@ -302,7 +305,7 @@ def test_lost_chunk_is_retransmitted(network):
     network.deliver(until=lambda: any(chunk.target == 3 for chunk in chunks(leader)))
     leader.outbox.clear()
 
-    network.tick(SHORT_LOG.snapshot_retry_ticks + PAPER.heartbeat_ticks)
+    network.tick(RESEND_TICKS + PAPER.heartbeat_ticks)
 
     assert lagging.state == b"abcde"
 
@@ -328,7 +331,7 @@ def test_corrupt_snapshot_is_fetched_again(network):
     commit_while_corrupt = lagging.raft.commit_index
 
     lagging.snapshot_is_valid = True
-    network.tick(2 * SHORT_LOG.snapshot_retry_ticks)
+    network.tick(RESEND_TICKS + PAPER.heartbeat_ticks)
 
     assert commit_while_corrupt == 1
     assert lagging.state == b"abcde"

@@ -5,6 +5,7 @@ import pytest
 from kvorum.messages.codec import encode_membership
 from kvorum.messages.peer import (
     MEMBERSHIP,
+    SNAPSHOT_PROBE_MIN,
     AppendEntries,
     AppendEntriesReply,
     Entry,
@@ -158,32 +159,67 @@ def test_chunks_fill_a_window_and_wait_for_replies():
 
 
 def test_transfer_resumes_after_lost_replies():
-    """Figure 13: after a timeout, the leader resumes from the follower's last known offset."""
+    """Figure 13: after a loss, the leader resumes from the follower's last known offset."""
     leader = sending_leader(snapshot_window_bytes=4)
     ack_chunks(leader, 2)
     leader.sent(InstallSnapshot)
 
-    leader.tick(SHORT_LOG.snapshot_retry_ticks)
+    confirm_loss(leader)
 
     assert offsets(leader) == [2, 4]
 
 
-def test_chunks_are_retransmitted_with_backoff():
-    """Backing off keeps duplicate chunks from congesting a slow link."""
+def test_timeouts_send_probes_with_backoff_and_no_chunks():
+    """On a slow link, the chunks are still queued, and so are the probes."""
     leader = sending_leader(snapshot_window_bytes=2)
     leader.sent(InstallSnapshot)
 
-    sent_at = []
-    for tick in range(150):
-        leader.tick()
-        leader.receive(HeartbeatReply, 3, read_round=1)
-        sent_at += [tick + 1 for _ in offsets(leader)]
+    probed_at = []
+    for tick in range(1, 60):
+        tick_while_s3_is_active(leader)
+        assert InstallSnapshot not in map(type, leader.sent_messages)
+        probed_at += [tick for _ in probes(leader)]
+
+    assert probed_at == [5, 15, 35, 55]
+
+
+def test_answer_to_a_probe_that_preceded_a_chunk_causes_no_resend():
+    leader = sending_leader(snapshot_window_bytes=4)
+    early_probe = next_probe(leader)
     ack_chunks(leader, 2)
-    leader.sent(InstallSnapshot)
+    assert offsets(leader) == [4]
+    late_probe = next_probe(leader)
+
+    answer(leader, early_probe)
+    assert offsets_after_a_timeout(leader) == []
+
+    answer(leader, late_probe)
+    assert offsets_after_a_timeout(leader) == [2, 4]
+
+
+def test_chunks_that_wait_for_the_followers_disk_are_not_resent():
+    """A follower answers a probe at once, but acknowledges a chunk only when it is on disk."""
+    leader = sending_leader(snapshot_window_bytes=100)
+    probe = next_probe(leader)
     leader.tick(SHORT_LOG.snapshot_retry_ticks)
 
-    assert sent_at == [5, 15, 35, 75]
-    assert offsets(leader) == [2], "an ack resets the backoff"
+    answer(leader, probe)
+    leader.tick(SHORT_LOG.snapshot_retry_ticks)
+    ack_chunks(leader, 2)
+
+    assert offsets_after_a_timeout(leader) == []
+
+
+def test_answer_to_a_probe_after_the_install_does_not_resend_entries():
+    leader = sending_leader(snapshot_window_bytes=100)
+    leader.call(core.propose, (b"more",))
+    probe = next_probe(leader)
+    leader.acked_by(3, index=5)
+    leader.sent(AppendEntries)
+
+    answer(leader, probe)
+
+    assert leader.sent(AppendEntries) == []
 
 
 def test_follower_that_reports_no_install_gets_the_snapshot_again():
@@ -192,7 +228,7 @@ def test_follower_that_reports_no_install_gets_the_snapshot_again():
     ack_chunks(leader, 10)
     leader.sent(InstallSnapshot)
 
-    leader.tick(SHORT_LOG.snapshot_retry_ticks)
+    confirm_loss(leader)
 
     assert offsets(leader) == [0, 2, 4, 6, 8]
 
@@ -204,7 +240,7 @@ def test_follower_that_lost_its_chunks_gets_them_after_a_timeout():
     ack_chunks(leader, 0)
     assert offsets(leader) == [0, 2, 4, 6]
 
-    leader.tick(SHORT_LOG.snapshot_retry_ticks)
+    confirm_loss(leader)
 
     assert offsets(leader) == [0, 2]
 
@@ -226,12 +262,11 @@ def test_leader_skips_ahead_to_the_followers_offset():
     leader = sending_leader(snapshot_window_bytes=4)
     ack_chunks(leader, 4)
     ack_chunks(leader, 0)
-    leader.tick(SHORT_LOG.snapshot_retry_ticks)
+    confirm_loss(leader)
     leader.sent(InstallSnapshot)
 
-    for _ in range(2):
-        ack_chunks(leader, 8)
-        leader.tick(SHORT_LOG.snapshot_retry_ticks)
+    ack_chunks(leader, 8)
+    confirm_loss(leader)
 
     assert min(offsets(leader)) == 8
 
@@ -374,6 +409,45 @@ def transfer_to_s3(leader: Server) -> OutgoingSnapshot:
 def ack_chunks(leader: Server, next_offset: int, index: int = 5) -> None:
     """Make server 3 acknowledge the snapshot at `index` up to `next_offset`."""
     leader.receive(InstallSnapshotReply, 3, last_included_index=index, next_offset=next_offset)
+
+
+def tick_while_s3_is_active(leader: Server) -> None:
+    leader.tick()
+    leader.receive(HeartbeatReply, 3, read_round=1)
+
+
+def probes(leader: Server) -> list[AppendEntries]:
+    """Return the probes sent since the previous call."""
+    appends = leader.sent(AppendEntries)
+    return [append for append in appends if append.prev_log_index >= SNAPSHOT_PROBE_MIN]
+
+
+def next_probe(leader: Server) -> AppendEntries:
+    """Let a timeout pass, and return the probe that it causes."""
+    wait_for_timeout(leader)
+    (probe,) = probes(leader)
+    return probe
+
+
+def answer(leader: Server, probe: AppendEntries) -> None:
+    leader.receive(AppendEntriesReply, 3, success=False, prev_log_index=probe.prev_log_index)
+
+
+def confirm_loss(leader: Server) -> None:
+    """Answer the next probe, and let the timeout after it pass."""
+    answer(leader, next_probe(leader))
+    wait_for_timeout(leader)
+
+
+def wait_for_timeout(leader: Server) -> None:
+    install = transfer_to_s3(leader)
+    for _ in range(install.backoff * SHORT_LOG.snapshot_retry_ticks - install.idle_ticks):
+        tick_while_s3_is_active(leader)
+
+
+def offsets_after_a_timeout(leader: Server) -> list[int]:
+    wait_for_timeout(leader)
+    return offsets(leader)
 
 
 def offsets(leader: Server) -> list[int]:

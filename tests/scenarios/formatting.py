@@ -5,6 +5,7 @@ from kvorum.messages.peer import (
     COMMAND,
     MEMBERSHIP,
     NOBODY,
+    SNAPSHOT_PROBE_MIN,
     AppendEntries,
     AppendEntriesReply,
     Entry,
@@ -119,6 +120,10 @@ def _fields(message: Message) -> tuple[str, ...]:
             return last, "transfer" if transfer else ""
         case RequestVoteReply() | PreVoteReply():
             return ("granted" if message.vote_granted else "rejected",)
+        case AppendEntries(prev_log_index=index) if index >= SNAPSHOT_PROBE_MIN:
+            return (f"probe={index - SNAPSHOT_PROBE_MIN}",)
+        case AppendEntriesReply(prev_log_index=index) if index >= SNAPSHOT_PROBE_MIN:
+            return "rejected", f"probe={index - SNAPSHOT_PROBE_MIN}"
         case AppendEntries(prev_log_index=index, prev_log_term=term, entries=entries):
             commit = f"commit={message.leader_commit}"
             return f"prev={index}/{term}", commit, format_entries(index + 1, entries)

@@ -34,6 +34,7 @@ class Fault:
     state: str = "up"  # or "lossy" (drop all), "stalled" (hold all), "down" (refuse connections)
     drop: float = 0.0  # probability of dropping a message
     bytes_max: int = 0  # larger messages are dropped; 0 means no limit
+    bytes_per_s: float = 0.0  # the bandwidth of each connection; 0 means no limit
     duplicate: float = 0.0  # probability of sending it twice
     delay_s_min: float = 0.0
     delay_s_max: float = 0.0
@@ -167,9 +168,11 @@ class Direction:
             delay_s = self._random.uniform(fault.delay_s_min, fault.delay_s_max)
             loop = asyncio.get_running_loop()
             due = max(loop.time() + delay_s, self._last_due)
+            if fault.bytes_per_s:
+                due += len(message) / fault.bytes_per_s
             if fault.reorder and roll() < fault.reorder:
                 self._schedule(due + self._random.uniform(0, fault.reorder_s), message)
-            elif delay_s or self._waiting:
+            elif delay_s or fault.bytes_per_s or self._waiting:
                 self._last_due = due + 1e-6  # timers with equal deadlines fire in any order
                 self._schedule(due, message)
             else:

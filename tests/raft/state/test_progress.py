@@ -165,23 +165,22 @@ def test_resuming_a_snapshot_requests_its_chunk_again():
         sent_offset=30,
         chunk_requested=True,
         all_sent=True,
-        idle_ticks=9,
+        resend_due=True,
     )
 
     outgoing.resume()
 
     assert (outgoing.acked_offset, outgoing.sent_offset) == (5, 5)
-    assert (outgoing.chunk_requested, outgoing.all_sent, outgoing.idle_ticks) == (False, False, 0)
+    assert (outgoing.chunk_requested, outgoing.all_sent, outgoing.resend_due) == (False,) * 3
 
 
 def test_snapshot_backoff_doubles_and_resets_on_ack():
-    """Backing off keeps duplicate chunks from congesting a slow link."""
     outgoing = OutgoingSnapshot(SNAPSHOT)
     backoffs = []
-    for _ in range(6):
-        outgoing.resume()
+    for _ in range(3):
+        outgoing.on_timeout()
         backoffs.append(outgoing.backoff)
-    assert backoffs == [2, 4, 8, 16, BACKOFF_MAX, BACKOFF_MAX]
+    assert backoffs == [2, 4, BACKOFF_MAX]
 
     outgoing.idle_ticks = 3
     outgoing.on_acknowledged(7)
