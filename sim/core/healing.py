@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from ...messages.peer import NOBODY
 from ...raft import core
+from ...raft.membership import membership_at
 from ...raft.state.record import Role
 from ..transcript import TICK
 from .clients import Clients
@@ -48,8 +49,19 @@ class Healing:
         for _ in range(ticks_max):
             if condition():
                 return
+            self._save_first_membership()
             self._timeline.run(TICK)
         raise AssertionError(f"liveness: no {what} within {ticks_max} ticks")
+
+    def _save_first_membership(self) -> None:
+        """Save the state of a leader that joined later, as its periodic flush would.
+
+        It cannot send a snapshot until its saved state includes a membership.
+        """
+        for server in self._cluster.running():
+            raft = server.raft
+            if raft.role is Role.LEADER and not membership_at(raft, raft.saved_index).voters:
+                server.save()
 
     def _wait_for_leader(self) -> SimulatedServer:
         leaders: list[SimulatedServer] = []
