@@ -184,6 +184,15 @@ def units_until(random: Random, mean_ticks: int) -> int:
     return int(random.expovariate(1 / (mean_ticks * TICK))) + 1
 
 
+def healed(swarm: Swarm) -> Swarm:
+    """Return the settings for the healing phase, in which messages also keep their order.
+
+    A real connection does too. A follower drops a chunk that overtakes another, so reordering is a
+    fault that would keep delaying every snapshot.
+    """
+    return without_faults(swarm)._replace(in_order=True)
+
+
 def without_faults(swarm: Swarm) -> Swarm:
     """Return a copy of the simulation settings with no faults, short delays and little drift.
 

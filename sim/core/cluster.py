@@ -4,7 +4,7 @@ from ...messages.peer import Membership, Message, Snapshot
 from ...raft import core
 from ..invariants.core import Invariants
 from ..network import Network
-from ..swarm import SERVERS_MAX, units_until, without_faults
+from ..swarm import SERVERS_MAX, healed, units_until
 from ..timeline import Timeline
 from ..transcript import TICK
 from .disk import SimulatedDisk
@@ -73,7 +73,7 @@ class SimulatedCluster:
 
     def heal(self) -> None:
         """End all faults, and restart every server that is not retired."""
-        self.timeline.swarm = without_faults(self.timeline.swarm)
+        self.timeline.swarm = healed(self.timeline.swarm)
         self.timeline.note(0, "all faults end")
         self.network.heal_all()
         for server in list(self.servers.values()):

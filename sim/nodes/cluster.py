@@ -4,7 +4,7 @@ from ...kv.commands import FEATURE_LEVEL
 from ...messages.hello import PeerHello, node_of
 from ...messages.peer import SYSTEM_REGION, PeerMessage
 from ..invariants.group import SystemInvariants
-from ..swarm import units_until, without_faults
+from ..swarm import healed, units_until
 from ..timeline import Timeline
 from ..transcript import TICK
 from .bootstrap import HELLO_TICKS, Roster
@@ -95,7 +95,7 @@ class NodeCluster:
 
     def heal(self) -> None:
         """End all faults, and bring every node up on the latest software version."""
-        self.timeline.swarm = without_faults(self.timeline.swarm)
+        self.timeline.swarm = healed(self.timeline.swarm)
         self.timeline.note(0, "all faults end")
         self.network.heal_all()
         self.client_network.heal_all()
