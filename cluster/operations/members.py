@@ -41,6 +41,7 @@ from ...config import (
 )
 from ...config.raft import LAG_MAX
 from ...config.settings import HostSettings
+from ...host.markers.last_address import previous_address
 from ...host.members_file import read_members_file
 from ...kv.clerk.op.admin import remove_member, set_member, set_outage, set_zone
 from ...messages.meta import OUTAGE_MS
@@ -668,13 +669,29 @@ class MemberChanges:
         check_ports(self._cluster.config.with_nodes([*others, node]))
 
     def _check_ports_free(self, node: NodeAddress, before: NodeAddress) -> None:
-        configured = {each.name: each.peer for each in self._cluster.configured}
-        if configured.get(node.name) == node.peer:
-            return  # the node itself may be listening there, for a leader
-        config = self._config_of(before)
-        for address, port in sorted(_local_ports(config, node) - _local_ports(config, before)):
+        ports = _local_ports(self._config_of(before), node)
+        for address, port in sorted(ports - self._own_ports(node, before)):
             if not is_free(port, address):
                 raise ConfigError(f"port {port} is in use by another program: choose another")
+
+    def _own_ports(self, node: NodeAddress, before: NodeAddress) -> set[tuple[str, int]]:
+        """Return the local ports on which a node that is about to move may itself be listening."""
+        config, data = self._config_of(before), self._cluster.data
+        configured = {each.name: each.peer for each in self._cluster.configured}
+        if configured.get(node.name) != node.peer:
+            return _local_ports(config, before)
+        # The node may already have been restarted at its configured address.
+        if node.node_id in self._snapshot.statuses and is_local(before.host):
+            return _local_ports(config, before)
+        if exists(data / node.name) and not has_running_node(data, node.name):
+            return set()
+        ports = _local_ports(config, node)
+        if last := previous_address(data, node):
+            # It still runs there, or waits for a leader with only its new peer port open.
+            old = _with_address(node, last.addressing.client)
+            if node.client_port not in (old.client_port, old.peer_port):
+                return {(address, port) for address, port in ports if port != node.client_port}
+        return ports
 
     def _config_of(self, node: NodeAddress) -> Config:
         """Return the settings that decide where a node listens.

@@ -103,6 +103,24 @@ def test_a_node_that_missed_its_move_waits_for_the_leader_and_says_why(site, cap
             until(lambda: site.endpoint(5) in record.read_text(), COMMAND_S)
 
 
+@pytest.mark.slow
+def test_a_move_back_to_the_configured_address_refuses_taken_ports(site):
+    def check_refusals() -> None:
+        for port in (site.base_port + 3, site.base_port + 103):
+            with socket.create_server(("127.0.0.1", port)):
+                assert f"port {port} is in use" in site.run(*move_back, code=2)
+
+    move_back = "member", "move", "node3", site.endpoint(3)
+    site.up(3)
+    site.run("member", "move", "node3", site.endpoint(4))
+    check_refusals()
+    site.run("node", "stop", "node3")
+    check_refusals()
+    site.run("node", "start", "node3")
+    site.run(*move_back)
+    site.run(*move_back)  # the ports are now the node's own
+
+
 def test_a_waiting_node_starts_once_its_move_is_recorded(site, capfd):
     site.up(3)
     site.run("member", "move", "node3", site.endpoint(4))
@@ -114,4 +132,6 @@ def test_a_waiting_node_starts_once_its_move_is_recorded(site, capfd):
         until(lambda: "until a leader calls" in capfd.readouterr().err, COMMAND_S)
         with site.clerk() as clerk:
             clerk.get("any key")  # waits until the other two nodes have elected a leader
+        with socket.create_server(("127.0.0.1", site.base_port + 5)):  # it has only its peer port
+            assert "is in use" in site.run("member", "move", "node3", site.endpoint(5), code=2)
         site.run("member", "move", "node3", site.endpoint(5))
