@@ -1,5 +1,6 @@
 """Workers and schedulers in a process that cannot start threads."""
 
+import os
 import subprocess
 import threading
 from collections.abc import Callable
@@ -177,3 +178,33 @@ def test_a_firing_without_a_thread_fails_and_frees_its_job(clerk, limit, thread)
     finally:
         scheduler.stop(timeout=0)
     assert "can't start new thread" in attempt.error
+
+
+@pytest.mark.parametrize("options", [{}, {"max_attempts": None}, {"processes": True}])
+def test_a_firing_without_any_thread_fails_once(clerk, limit, request, options):
+    def outcomes() -> list[str]:
+        return [each.outcome for each in scheduler.history("getpid") if each.outcome != "running"]
+
+    scheduler = Scheduler(clerk, request.node.name)
+    scheduler.cron("0 0 29 2 *", name="getpid", **options)(os.getpid)
+    with scheduler, clerk.lease(DEADLINE_S):  # the thread that renews leases is already running
+        limit.prefix = "kvorum-scheduler"
+        scheduler.trigger("getpid")
+        assert until(outcomes) == ["failed"]
+        assert "can't start new thread" in scheduler.history("getpid")[0].error
+        limit.prefix = None
+        scheduler.trigger("getpid")
+        until(lambda: sorted(outcomes()) == ["failed", "succeeded"])
+
+
+def test_a_firing_waits_for_a_thread_that_renews_its_lease(cluster, limit):
+    with cluster.clerk(timeout=30) as db:
+        scheduler = Scheduler(db, "unleased")
+        scheduler.cron("0 0 29 2 *", name="getpid")(os.getpid)
+        with scheduler:
+            limit.prefix = "kvorum-leases"
+            scheduler.trigger("getpid")
+            until(lambda: limit.refusals)
+            assert not scheduler.history("getpid")
+            limit.prefix = None
+            until(lambda: [each.outcome for each in scheduler.history("getpid")] == ["succeeded"])

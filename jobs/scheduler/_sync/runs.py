@@ -230,8 +230,11 @@ class JobRunner:
                     ttl=lease.ttl,
                 )
                 execute = partial(self._execute, job, argument, lease, claim, deadline)
-                self._group.spawn(execute, "kvorum-scheduler")
-                is_started = True
+                try:
+                    self._group.spawn(execute, "kvorum-scheduler")
+                    is_started = True
+                except RuntimeError as error:  # a lost attempt would be repeated at once
+                    self._report(Run(argument, lease), claim, Failure.of(error))
         finally:
             if not is_started:
                 _abandon(lease)
