@@ -59,7 +59,7 @@ class AsyncJobAttempt:
         self._deadline = monotonic() + time_limit
         self._is_finished = False
         self._is_aborted = False
-        self._was_done_called = False
+        self._is_ending_expected = False
         self._was_reported_lost = False
         self._was_block_interrupted = False
         self._unconfirmed_completions = 0
@@ -89,7 +89,7 @@ class AsyncJobAttempt:
 
     async def done(self, writes: Sequence[Request[Any]]) -> None:
         self._check_unfinished()
-        self._was_done_called = True
+        self._is_ending_expected = True
         request = op.txn([self.fence()], [*self._tickets.remove(self._claim.key), *writes])
         self._unconfirmed_completions += 1
         try:
@@ -105,9 +105,12 @@ class AsyncJobAttempt:
         self._is_finished = True
         self._free_lease()
 
-    def on_done_failed(self) -> None:
-        """Record a call of `done` whose writes were invalid, so that the job is not completed."""
-        self._was_done_called = True
+    def expect_ending(self) -> None:
+        """Keep the handler's return from completing the job, because a child means to end it.
+
+        The child's call may never arrive, as when its writes are invalid or it gets no thread.
+        """
+        self._is_ending_expected = True
 
     async def requeue(self, wait_ms: int) -> None:
         await self._release(self._tickets.requeue(self._claim.key, wait_ms))
@@ -279,7 +282,7 @@ class AsyncJobAttempt:
 
     def _has_succeeded(self, error: str | None) -> bool:
         # After a failed `done`, completing the job would lose that call's writes.
-        return error is None and not self._was_done_called
+        return error is None and not self._is_ending_expected
 
     def _check_unfinished(self) -> None:
         if self._is_finished:

@@ -4,6 +4,9 @@ import asyncio
 import math
 import threading
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
 from operator import attrgetter, methodcaller
 from typing import Any
 
@@ -84,6 +87,7 @@ class ParentAttempt:
         self._parent = parent
         self._codec = codec
         self._process = current_process()
+        self._is_ending_expected = False
 
     def state(self) -> str:
         return self._ask_for_state("state")
@@ -101,12 +105,19 @@ class ParentAttempt:
         fence: Compare = self._parent.ask(methodcaller("fence"))
         return fence
 
+    def expect_ending(self) -> None:
+        # Asking again would block the event loop while an earlier call waits for the cluster.
+        if not self._is_ending_expected:
+            with suppress(CallEnded):
+                self._parent.ask(methodcaller("expect_ending"))
+            self._is_ending_expected = True
+
     def done(self, writes: Sequence[Request[Any]]) -> None:
         try:
             # A request holds closures, so only its encoded command can be pickled.
             encoded: Any = bind(op.txn(then=writes), b"", self._codec).command
         except Exception:
-            self._parent.ask(methodcaller("on_done_failed"))
+            self.expect_ending()
             raise
         self._parent.ask(methodcaller("done", [Request(command) for command in encoded.then]))
 
@@ -137,13 +148,32 @@ class AsyncParentAttempt:
         return self._attempt.fence()
 
     async def done(self, writes: Sequence[Request[Any]]) -> None:
-        await asyncio.to_thread(self._attempt.done, writes)
+        self._attempt.expect_ending()
+        await _on_thread(partial(self._attempt.done, writes))
 
     async def requeue(self, wait_ms: int) -> None:
-        await asyncio.to_thread(self._attempt.requeue, wait_ms)
+        self._attempt.expect_ending()
+        await _on_thread(partial(self._attempt.requeue, wait_ms))
 
     async def fail(self, error: str) -> None:
-        await asyncio.to_thread(self._attempt.fail, error)
+        self._attempt.expect_ending()
+        await _on_thread(partial(self._attempt.fail, error))
 
     async def leave_block(self, error: str | None, *, is_interrupt: bool) -> None:
-        await asyncio.to_thread(self._attempt.leave_block, error, is_interrupt=is_interrupt)
+        if error is not None:
+            self._attempt.expect_ending()
+        await _on_thread(partial(self._attempt.leave_block, error, is_interrupt=is_interrupt))
+
+
+async def _on_thread(function: Callable[[], None]) -> None:
+    """Like `asyncio.to_thread`, whose pool would still run a call that got no thread, but later."""
+    permit = Future[None]()
+
+    def run() -> None:
+        if permit.set_running_or_notify_cancel():
+            function()
+
+    try:
+        await asyncio.to_thread(run)
+    finally:
+        permit.cancel()

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import threading
+from contextlib import suppress
 from pathlib import Path
 from unittest.mock import patch
 
@@ -85,6 +86,29 @@ def use_the_job(clerk, job) -> None:
 async def await_the_job(job) -> None:
     await asyncio.sleep(0)
     await job.done(op.put(job.value, "done"))
+
+
+async def end_without_a_thread(job) -> None:
+    """Ignore the failure of the call that the job's value names, and call `done` on a "retry"."""
+    first, *retry = job.value.decode().split()
+    loop = asyncio.get_running_loop()
+    if first == "cancelled":  # while it waits for a busy pool
+        busy_pool = patch.object(loop, "run_in_executor", return_value=loop.create_future())
+        with busy_pool, suppress(TimeoutError):
+            await asyncio.wait_for(job.done(op.put(job.value, "first")), 0.01)
+        return
+    no_thread = RuntimeError("can't start new thread")
+    with patch.object(threading.Thread, "start", side_effect=no_thread), suppress(RuntimeError):
+        match first:
+            case "done":
+                await job.done(op.put(job.value, "first"))
+            case "block":
+                async with job:
+                    raise ZeroDivisionError
+            case method:
+                await getattr(job, method)()
+    if retry:
+        await job.done(op.put(job.value, "retry"))
 
 
 def fail_once_and_count(job) -> None:

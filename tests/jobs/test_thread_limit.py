@@ -143,6 +143,32 @@ async def test_many_runners_without_threads_log_one_warning(cluster, limit, monk
     assert caplog.text.count(WARNING) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("steps", "result"),
+    [
+        ("done", None),
+        ("fail", None),
+        ("requeue", None),
+        ("block", None),
+        ("cancelled", None),
+        ("done retry", b"retry"),
+        ("fail retry", b"retry"),
+    ],
+)
+async def test_a_call_that_a_child_could_not_send_is_not_forgotten(cluster, clerk, steps, result):
+    queue = Queue(clerk, "unsent")
+    queue.purge()
+    clerk.delete(steps)
+    queue.put(steps)
+    async with cluster.async_clerk(timeout=30) as db:
+        work = AsyncQueue(db, "unsent", max_attempts=1).work
+        async with await work(handlers.end_without_a_thread, processes=True, background=True):
+            await async_until(lambda: queue.counts()[:3] == (0, 0, 0))
+    assert clerk.get(steps, None) == result
+    assert queue.counts().dead == (0 if result else 1)
+
+
 @loop_fails
 @pytest.mark.parametrize("loop", ["_claim_loop", "_send_loop", "_run_loop", "_tick"])
 def test_work_raises_the_error_that_has_ended_a_loop(clerk, monkeypatch, loop):
