@@ -2,7 +2,7 @@
 
 import threading
 
-from ...config import ConfigError
+from ...config import Config, ConfigError, NodeAddress
 from ...platforms.descriptors import DESCRIPTORS_RESERVED, descriptor_limit, raise_descriptor_limit
 from ...platforms.files import file_size_limit
 from ...platforms.memory import address_space_bytes
@@ -14,6 +14,9 @@ FILE_BYTES_MIN = 67_108_864
 """The size of the default disk reserve, which a node creates when it first starts."""
 
 THREADS_PER_NODE = 12
+"""Includes one for the web gateway."""
+
+THREADS_PER_ETCD_GATEWAY = 5
 
 AMPLE_ADDRESS_SPACE_BYTES = 2**36
 
@@ -37,14 +40,20 @@ def check_process_limits() -> None:
         )
 
 
-def check_threads(nodes: int) -> None:
-    """Raise `ConfigError` unless the host allows the threads of this many more nodes.
+def node_threads(config: Config, node: NodeAddress) -> int:
+    """Return the number of threads that a supervised node runs, including its gateways."""
+    threads = THREADS_PER_NODE if config.web_port(node) else THREADS_PER_NODE - 1
+    return threads + (THREADS_PER_ETCD_GATEWAY if config.etcd_port(node) else 0)
+
+
+def check_threads(needed: int) -> None:
+    """Raise `ConfigError` unless the host allows this many more threads.
 
     This starts them, because the limits also count the threads of other programs.
     """
     if address_space_bytes() < AMPLE_ADDRESS_SPACE_BYTES:
-        nodes = 1  # the stacks and heaps of all threads would have to fit into this one process
-    needed = nodes * THREADS_PER_NODE
+        # The stacks and heaps of all threads would have to fit into this one process.
+        needed = min(needed, THREADS_PER_NODE)
     finished = threading.Event()
     started: list[threading.Thread] = []
     try:
@@ -54,9 +63,9 @@ def check_threads(nodes: int) -> None:
             started.append(thread)
     except RuntimeError:
         raise ConfigError(
-            f"the nodes need {needed} threads, but only {len(started)} could be started: raise the"
-            " limit on processes (`ulimit -u`, TasksMax in a systemd unit, or a container's pids"
-            " limit), or on address space (`ulimit -v`)"
+            f"the nodes and their supervisor need {needed} threads, but only {len(started)} could"
+            " be started: raise the limit on processes (`ulimit -u`, TasksMax in a systemd unit,"
+            " or a container's pids limit), or on address space (`ulimit -v`)"
         ) from None
     finally:
         finished.set()

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import click
 
-from ...actors.node.limits import check_process_limits, check_threads
+from ...actors.node.limits import check_process_limits, check_threads, node_threads
 from ...client.admin.monitor import ClusterStatus
 from ...cluster.embedded.observer import EmbeddedObserver
 from ...cluster.files import data_directory
@@ -29,6 +29,15 @@ from .ports import check_ports
 from .selection import cluster_options, select_to_start, startup_options, warn_if_config_ignored
 lazy from .detached import start_in_background
 lazy from .screen import LiveScreen
+
+SUPERVISOR_THREADS = 4
+"""The threads of a supervisor's two ZeroMQ contexts."""
+
+OUTPUT_THREADS = 2
+"""A supervisor that prints its events queues both standard streams."""
+
+DETACH_THREADS = 3
+"""The main thread of the detached supervisor, and the ZeroMQ context that asks it for a report."""
 
 
 class EventPrinter:
@@ -89,7 +98,14 @@ def up(
             # An interrupted `kvorum.open` has started a supervisor too, which serves just as well.
             detach.result_writer(result_fd)("")
             return
-    cluster = _prepare(selector, has_lock=embedded)
+    is_live = not (result_fd or background) and sys.stdout.isatty() and not wants_json()
+    queues_output = not (result_fd or background or is_live)
+    own_threads = SUPERVISOR_THREADS
+    if background:
+        own_threads += DETACH_THREADS
+    elif queues_output:
+        own_threads += OUTPUT_THREADS
+    cluster = _prepare(selector, own_threads, has_lock=embedded)
     printer = EventPrinter(cluster.config.logging.format)
     if result_fd:
         _ensure_directory_and_key(cluster)
@@ -97,8 +113,7 @@ def up(
         waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
         wrap = EmbeddedObserver if embedded else None
         raise click.exceptions.Exit(supervise(cluster, printer, waiter, embedded=wrap))
-    is_live = not background and sys.stdout.isatty() and not wants_json()
-    if not (background or is_live):
+    if queues_output:
         log = EventLog("launcher", cluster.config.logging.level, cluster.config.logging.format)
         queue_output(log.describe_dropped, includes_stdout=True)
     warn_if_config_ignored(cluster)
@@ -121,7 +136,7 @@ def up(
         raise click.exceptions.Exit(supervise(cluster, printer))
 
 
-def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
+def _prepare(selector: Selector, own_threads: int, *, has_lock: bool) -> ClusterHandle:
     """Load the cluster to start.
 
     Raises `ConfigError` if the cluster is already running, has no node on this machine, or needs
@@ -149,7 +164,8 @@ def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
             " one with `kvorum member add`. Behind NAT, use `kvorum node run NODE` instead. If"
             " the machine's address has changed, also set `moved_from`"
         )
-    check_threads(len(cluster.local_nodes))
+    threads = sum(node_threads(cluster.config, node) for node in cluster.local_nodes)
+    check_threads(threads + own_threads)
     return cluster
 
 

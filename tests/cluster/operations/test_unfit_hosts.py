@@ -5,9 +5,11 @@ import subprocess
 import sys
 import threading
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import pytest
 
+from kvorum.actors.node import limits
 from kvorum.actors.node.limits import DESCRIPTORS_MIN, check_threads
 from kvorum.cli.kvorum.main import main
 from kvorum.config import ConfigError
@@ -66,9 +68,29 @@ def test_a_limit_on_threads_is_named(monkeypatch):
 
     monkeypatch.setattr(threading.Thread, "start", start_limited)
 
-    check_threads(nodes=1)
+    check_threads(12)
     with pytest.raises(ConfigError, match="`ulimit -u`"):
-        check_threads(nodes=3)
+        check_threads(36)
+
+
+@pytest.mark.parametrize(
+    ("options", "web_access", "threads"),
+    [
+        ([], "loopback", 3 * 12 + 6),
+        (["--detach"], "loopback", 3 * 12 + 7),
+        (["--etcd=2379"], "loopback", 3 * 17 + 6),
+        ([], "none", 3 * 11 + 6),
+    ],
+)
+def test_up_counts_the_threads_of_the_supervisor_and_the_gateways(
+    monkeypatch, capsys, options, web_access, threads
+):
+    monkeypatch.setenv("KVORUM_WEB_ACCESS", web_access)
+    monkeypatch.setattr(limits, "address_space_bytes", lambda: limits.AMPLE_ADDRESS_SPACE_BYTES)
+    monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError))
+
+    assert main(["up", "--nodes=3", *options]) == 2
+    assert f"need {threads} threads" in capsys.readouterr().err
 
 
 WITHOUT_UNIX_SOCKETS = """
