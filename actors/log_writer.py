@@ -3,6 +3,8 @@
 The logic is in storage/log_writer.py and storage/defragmentation.py.
 """
 
+from collections.abc import Callable
+
 from ..messages import local_codec
 from ..messages.local import StateFull, WriteLog
 from ..net.sockets import INPROC_LOGWRITER, Context, Socket, local_router
@@ -16,7 +18,10 @@ STATE_WRITER = b"statewriter"
 
 
 class LogWriterActor(Actor):
-    """Writes the Raft log to disk. Writes that arrive during one fsync share the next one."""
+    """Writes the Raft log to disk. Writes that arrive during one fsync share the next one.
+
+    `awaited_bytes` returns `StateDefragmenter.awaited_bytes`.
+    """
 
     def __init__(
         self,
@@ -24,8 +29,10 @@ class LogWriterActor(Actor):
         writer: LogWriter,
         defragmenter: LogDefragmenter,
         watchdog: DiskWatchdog,
+        awaited_bytes: Callable[[], int],
     ) -> None:
         super().__init__()
+        self._awaited_bytes = awaited_bytes
         self._writer = writer
         self._defragmenter = defragmenter
         self._watchdog = watchdog
@@ -70,7 +77,10 @@ class LogWriterActor(Actor):
 
     def _on_state_full(self) -> None:
         with self._watchdog:
-            self._writer.on_state_full(has_log_stayed_free=self._defragmenter.has_stayed_free)
+            self._writer.on_state_full(
+                has_log_stayed_free=self._defragmenter.has_stayed_free,
+                awaited_bytes=self._awaited_bytes(),
+            )
 
     def _respond(self, responses: list[LogResponse]) -> None:
         if responses:

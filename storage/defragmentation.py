@@ -134,6 +134,7 @@ class FileDefragmenter:
         has_stayed_free: Whether the file had been mostly free for the delay when it was measured.
         unreturned_bytes: The free space in the file, if the file has stayed mostly free because it
             is too large for an automatic copy, or the disk has no room for one.
+        awaited_bytes: The least free disk space that the copy needs, if it is due but has no room.
     """
 
     def __init__(
@@ -141,6 +142,7 @@ class FileDefragmenter:
     ) -> None:
         self.has_stayed_free = False
         self.unreturned_bytes = 0
+        self.awaited_bytes = 0
         self._disk = disk
         self._setup = setup
         self._margin_bytes = margin_bytes
@@ -160,7 +162,9 @@ class FileDefragmenter:
             usage.used_bytes > USED_BYTES_MAX or not self._has_room(usage)
         )
         self.unreturned_bytes = usage.file_bytes - usage.used_bytes if is_stuck else 0
-        return is_due and self._has_room(usage)
+        is_waiting = is_due and not self._has_room(usage)
+        self.awaited_bytes = usage.used_bytes + self._margin_bytes if is_waiting else 0
+        return is_due and not is_waiting
 
     def _has_room(self, usage: Usage) -> bool:
         """Return whether a copy fits without filling the disk, which would discard the history."""
@@ -215,10 +219,13 @@ class StateDefragmenter:
 
     Attributes:
         unreturned_bytes: The total for all states; see `FileDefragmenter`. Any thread may read it.
+        awaited_bytes: The free disk space that the smallest waiting copy needs, or 0 if no copy
+            is waiting for room. Any thread may read it.
     """
 
     def __init__(self, writer: StateWriter[StateStore], setup: Setup) -> None:
         self.unreturned_bytes = 0
+        self.awaited_bytes = 0
         self._writer = writer
         self._setup = setup
         self._files: dict[StateStore, FileDefragmenter] = {}
@@ -252,6 +259,8 @@ class StateDefragmenter:
             if self._files[state].is_due() and not self._writer.is_sending_snapshot(region):
                 self._queue.append(region)
         self.unreturned_bytes = sum(file.unreturned_bytes for file in self._files.values())
+        awaited = [file.awaited_bytes for file in self._files.values() if file.awaited_bytes]
+        self.awaited_bytes = min(awaited, default=0)
 
     def limit_buffers(self) -> list[ReopenState]:
         """Ask to reopen the region with the most page buffers, if all together have too many."""

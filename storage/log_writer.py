@@ -58,8 +58,8 @@ class DiskReserve(Protocol):
         Return False if no space was reserved.
         """
 
-    def release_for_states(self, unused: int, /) -> None:
-        """Give up that space if the disk has hardly any, and the log can do without it."""
+    def release_for_states(self, unused: int, awaited: int, /) -> None:
+        """Give up that space if a state's copy then fits, and the log can do without it."""
 
     def refill(self, unused: int, /) -> None:
         """Reserve the emergency disk space again after a release, if enough space is free."""
@@ -140,7 +140,7 @@ class LogWriter:
         self.is_out_of_space = bool(self._held)
         return responses
 
-    def on_state_full(self, *, has_log_stayed_free: bool) -> None:
+    def on_state_full(self, *, has_log_stayed_free: bool, awaited_bytes: int) -> None:
         """Handle a report that a region's state refuses writes for lack of disk space.
 
         A state can use neither the log's free pages nor those of other states, and even a tiny copy
@@ -149,9 +149,11 @@ class LogWriter:
         Args:
             has_log_stayed_free: Whether the log has been mostly free for the delay of a
                 defragmentation. If not, it may still need the reserve itself.
+            awaited_bytes: The free disk space for which a state's copy is waiting, or 0. Without
+                such a copy, the states' files would only grow into the released space.
         """
-        if has_log_stayed_free:
-            self._reserve.release_for_states(self._log.unused_bytes())
+        if has_log_stayed_free and awaited_bytes:
+            self._reserve.release_for_states(self._log.unused_bytes(), awaited_bytes)
 
     def _commit(self, writes: list[WriteLog], responses: list[LogResponse]) -> None:
         started = self._clock()

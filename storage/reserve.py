@@ -84,15 +84,19 @@ class Reserve:
         self._was_released = True
         return True
 
-    def release_for_states(self, unused: int) -> None:
-        """Free the file's space if the disk has hardly any, and the log can do without it.
+    def release_for_states(self, unused: int, awaited: int) -> None:
+        """Free the file's space if a state's copy then fits, and the log can do without it.
 
-        `unused` is the number of reusable bytes inside the log file. Unlike `release`, this is no
-        emergency, so it does not make `has_space` stricter.
+        Unlike `release`, this is no emergency, so it does not make `has_space` stricter.
+
+        Args:
+            unused: The number of reusable bytes inside the log file.
+            awaited: The free disk space that the copy needs.
         """
         if not self._file_bytes or not self._can_log_replace_file(unused):
             return
-        if free_bytes(self._file.parent) < self._size // 4:
+        free = free_bytes(self._file.parent)
+        if free < self._size // 4 and awaited <= free + self._file_bytes:
             self._truncate()
 
     def _can_log_replace_file(self, unused: int) -> bool:

@@ -360,7 +360,13 @@ class Node:
         writer = LogWriter(log, self._reserve, time.monotonic, self._log.event)
         self._entry_writer = writer
         defragmenter = LogDefragmenter(log, self._defragmentation())
-        return LogWriterActor(self._process.context, writer, defragmenter, self._log_watchdog)
+        return LogWriterActor(
+            self._process.context,
+            writer,
+            defragmenter,
+            self._log_watchdog,
+            lambda: self._defragmenter.awaited_bytes,
+        )
 
     def _state_writer(self) -> StateWriterActor:
         return StateWriterActor(

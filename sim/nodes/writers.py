@@ -151,7 +151,7 @@ class SimulatedReserve:
         """Return False: a simulated full disk has no emergency space left to free."""
         return False
 
-    def release_for_states(self, _unused: int) -> None:
+    def release_for_states(self, _unused: int, _awaited: int) -> None:
         """Do nothing: simulated states are never defragmented."""
 
     def refill(self, _unused: int) -> None:

@@ -29,6 +29,7 @@ class Node:
 
     def __init__(self, stack, directory: Path, monkeypatch) -> None:
         self.free_bytes = 0
+        self.awaited_bytes = RESERVE_BYTES // 2
         self._file = directory / "reserve"
         held_back = reserve.Reserve(self._file, RESERVE_BYTES)
         held_back.refill()
@@ -40,7 +41,9 @@ class Node:
         setup = Setup(DELAY_S, RESERVE_BYTES, self._clock, Mock())
         defragmenter = LogDefragmenter(self._log, setup)
         context = stack.enter_context(zmq.Context())
-        self._writer = LogWriterActor(context, writer, defragmenter, DiskWatchdog(DELAY_S))
+        self._writer = LogWriterActor(
+            context, writer, defragmenter, DiskWatchdog(DELAY_S), lambda: self.awaited_bytes
+        )
         stack.enter_context(closing(self._writer))
         self._raft = RaftActor(context, Mock(), Mock(), Mock(), 10, Mock(), Mock())
         stack.enter_context(closing(self._raft))
@@ -75,6 +78,17 @@ def test_the_file_is_released_once_the_log_has_stayed_mostly_free(node):
     node.run(DELAY_S - 1, StateFull())
     assert node.has_file
 
+    node.run(1, StateFull())
+    assert not node.has_file
+
+
+@pytest.mark.parametrize("awaited_bytes", [0, RESERVE_BYTES // 2 + 1], ids=["none", "too large"])
+def test_the_file_is_kept_until_it_makes_room_for_a_waiting_copy(node, awaited_bytes):
+    node.awaited_bytes = awaited_bytes
+    node.run(2 * DELAY_S, StateFull())
+    assert node.has_file
+
+    node.awaited_bytes = RESERVE_BYTES // 2
     node.run(1, StateFull())
     assert not node.has_file
 

@@ -108,6 +108,32 @@ def test_a_harmful_copy_is_skipped_and_its_space_reported(monkeypatch, used, fre
     assert after_a_burst(monkeypatch, used, free) == outcome
 
 
+@pytest.mark.parametrize(
+    ("used", "free", "awaited"),
+    [
+        pytest.param(20, 0, 28, id="no room"),
+        pytest.param(20, 9_000, 0, id="it fits"),
+        pytest.param(200, 0, 0, id="too much to copy"),
+        pytest.param(900, 0, 0, id="still full"),
+    ],
+)
+def test_a_copy_awaits_room_only_once_it_is_due(monkeypatch, used, free, awaited):
+    monkeypatch.setattr(defragmentation, "free_bytes", lambda _: free * MB)
+    disk, clock = Mock(), Mock(return_value=0)
+    disk.usage.return_value = Usage(used * MB, 1_000 * MB)
+    setup = Setup(DELAY_S, 64 * MB, clock, Mock(), node=2)
+    file = FileDefragmenter(disk, setup, 8 * MB, is_new=True)
+    for now in 0, DELAY_S:
+        clock.return_value = now
+        file.is_due()
+        assert file.awaited_bytes == 0
+
+    clock.return_value = DELAY_S + setup.stagger_s + 1
+    file.is_due()
+
+    assert file.awaited_bytes == awaited * MB
+
+
 def test_a_new_regions_file_is_not_copied_at_once_on_all_of_its_nodes():
     assert not Schedule(DELAY_S, is_new=True).is_due(Usage(200 * MB, 900 * MB), 0)
 

@@ -95,7 +95,7 @@ def test_the_states_get_the_file_only_if_they_need_it_and_the_log_does_not(
     reserve.refill()
     monkeypatch.setattr(reserve_module, "free_bytes", lambda _: free)
 
-    reserve.release_for_states(unused)
+    reserve.release_for_states(unused, 1)
 
     assert (directory / "reserve").stat().st_size == (0 if is_released else SIZE // 2)
 
@@ -104,7 +104,7 @@ def released_for_states(directory, monkeypatch) -> Reserve:
     reserve = Reserve(directory / "reserve", SIZE)
     reserve.refill()
     monkeypatch.setattr(reserve_module, "free_bytes", lambda _: 0)
-    reserve.release_for_states(SIZE)
+    reserve.release_for_states(SIZE, 1)
     return reserve
 
 
