@@ -1,4 +1,4 @@
-"""An outgoing connection to a port that has one of several keys, as it does during a rotation."""
+"""An outgoing connection to a server whose key may be any of several, as during a rotation."""
 
 import math
 import sys
@@ -28,14 +28,14 @@ class _Connection:
         except zmq.ZMQError:  # the monitor needs two more descriptors
             socket.close()
             raise
-        if address:  # a host name may have none yet
+        if address:  # it is empty until the host name has been resolved
             connect(socket, address)
 
     def is_up(self) -> bool:
         while self._events.poll(0):
             event, _address = self._events.recv_multipart()
             self._is_established = int.from_bytes(event[:2], sys.byteorder) == _ESTABLISHED
-        # This call also makes an idle socket free the queue of a connection that it has lost.
+        # Reading EVENTS also makes an idle socket free the queue of a connection that it has lost.
         is_writable = bool(get_option(self.socket, zmq.EVENTS) & zmq.POLLOUT)
         return is_writable or self._is_established
 

@@ -122,7 +122,7 @@ def on_tick(raft: Raft) -> None:
 
     A timeout does not prove a loss: on a slow link, the chunks are still queued, and duplicates
     would delay them further. A connection keeps its order, so the leader sends a small probe behind
-    the chunks. Once that is answered, each of them has either arrived or been lost.
+    the chunks. Once the probe is answered, every earlier chunk has arrived or been lost.
 
     Nothing is sent to a follower that has been silent recently, because it may be down.
     """
@@ -144,8 +144,8 @@ def on_tick(raft: Raft) -> None:
 def _send_probe(raft: Raft, server: int, install: OutgoingSnapshot) -> None:
     """Send an empty AppendEntries whose `prev_log_index` is beyond every log.
 
-    The follower rejects it, and the rejection repeats that index. The index can therefore serve as
-    the probe's number, which tells its answer from that to a probe that preceded some chunks.
+    The follower rejects it, and the rejection repeats that index. The index therefore numbers the
+    probe, so that the leader can ignore the answers to probes from before its latest chunk.
     """
     probe = SNAPSHOT_PROBE_MIN + raft.clock
     send(raft, AppendEntries(*header(raft, server), probe, 0, 0, ()))

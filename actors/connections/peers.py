@@ -328,8 +328,8 @@ class PeerTransport:
     ) -> set[int]:
         """Send Raft messages, and return the IDs of servers to which there is no connection.
 
-        A full send queue drops messages too, but that is not reported. Raft would resend all that
-        is still queued, and it finds the gap anyway once the follower rejects a later append.
+        A full send queue drops messages too, but that is not reported, or Raft would resend the
+        entries that are still queued. It finds the gap once the follower rejects a later append.
         Messages to a server with no known address are dropped without being reported.
 
         A node has a different server ID in each Raft group, but the transport addresses it by its
@@ -373,7 +373,7 @@ class PeerTransport:
         """Send or drop a frame, and return whether the connection is up."""
         is_sent = send(connection.socket, [frame])
         is_up = is_sent or connection.redial(self._server_keys)
-        if is_up and not is_sent:  # the node may have changed to another key
+        if is_up and not is_sent:  # `redial` may have switched to the socket for another key
             is_sent = send(connection.socket, [frame])
         if is_sent:
             self._traffic[node].on_sent(len(frame), batch)

@@ -16,7 +16,8 @@ from ...messages.peer import Snapshot
 BACKOFF_MAX = 4
 """The longest timeout of a snapshot transfer, in units of snapshot_retry_ticks.
 
-It is small because a transfer takes four timeouts to start over after the follower's restart.
+It is small because a follower's restart costs two rounds of probing and resending: one to learn
+that the follower has lost its chunks, and one to send them from the start.
 """
 
 
@@ -46,7 +47,7 @@ class OutgoingSnapshot:
     expected_bytes: int = 0  # the driver's estimate of total_bytes, for display only
     idle_ticks: int = 0  # since the timer was last restarted
     backoff: int = 1  # the timeout, in units of snapshot_retry_ticks
-    first_probe: int | None = None  # the first probe since the latest chunk or acknowledgement
+    first_probe: int | None = None  # the first snapshot probe since the latest chunk or ack
     resend_due: bool = False  # that probe or a later one was answered
 
     def on_sent(self, size: int, *, done: bool) -> None:
@@ -71,14 +72,14 @@ class OutgoingSnapshot:
         self.backoff = min(2 * self.backoff, BACKOFF_MAX)
 
     def on_probe_sent(self, probe: int) -> None:
-        """Record the number of a probe. Later probes have higher numbers."""
+        """Record the number of a snapshot probe. Later probes have higher numbers."""
         if self.first_probe is None:
             self.first_probe = probe
 
     def on_probe_answered(self, probe: int) -> None:
         """Schedule a resend if this answer shows that no chunk is still on its way.
 
-        The chunks may be waiting for the follower's disk, so it gets one more whole timeout.
+        The chunks may be waiting for the follower's disk, so the resend waits for a whole timeout.
         """
         if self.first_probe is not None and probe >= self.first_probe and not self.resend_due:
             self.resend_due = True
