@@ -1,8 +1,8 @@
 """Imports the modules that the standard library would otherwise import on first use.
 
-A later import fails if the process has no free descriptor, which would keep it from logging that
-very error. It can also hang a child that another thread forks meanwhile. The client and the event
-log therefore import this module.
+Without a free descriptor, an import fails, so the process could not even log a traceback. A child
+that is forked while another thread imports a module can hang. The client and the event log
+therefore import this module.
 """
 
 # ruff: noqa: F401

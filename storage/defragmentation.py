@@ -134,7 +134,7 @@ class FileDefragmenter:
         has_stayed_free: Whether the file had been mostly free for the delay when it was measured.
         unreturned_bytes: The free space in the file, if the file has stayed mostly free because it
             is too large for an automatic copy, or the disk has no room for one.
-        awaited_bytes: The least free disk space that the copy needs, if it is due but has no room.
+        awaited_bytes: The size of the copy plus the margin, if it is due but has no room; else 0.
     """
 
     def __init__(

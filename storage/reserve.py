@@ -87,6 +87,7 @@ class Reserve:
     def release_for_states(self, unused: int, awaited: int) -> None:
         """Free the file's space if a state's copy then fits, and the log can do without it.
 
+        The file is kept while a quarter of the reserve is free, which is room for a small copy.
         Unlike `release`, this is no emergency, so it does not make `has_space` stricter.
 
         Args:

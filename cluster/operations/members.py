@@ -680,14 +680,15 @@ class MemberChanges:
         configured = {each.name: each.peer for each in self._cluster.configured}
         if configured.get(node.name) != node.peer:
             return _local_ports(config, before)
-        # The node may already have been restarted at its configured address.
         if node.node_id in self._snapshot.statuses and is_local(before.host):
-            return _local_ports(config, before)
+            return _local_ports(config, before)  # it still answers at its old address
         if exists(data / node.name) and not has_running_node(data, node.name):
             return set()
+        # The node may already have been restarted at its configured address, which is the new one.
         ports = _local_ports(config, node)
         if last := previous_address(data, node):
-            # It still runs there, or waits for a leader with only its new peer port open.
+            # It has not served clients at the new address yet, so it can hold the new client port
+            # only if that was one of its old ports.
             old = _with_address(node, last.addressing.client)
             if node.client_port not in (old.client_port, old.peer_port):
                 return {(address, port) for address, port in ports if port != node.client_port}

@@ -106,7 +106,8 @@ class ParentAttempt:
         return fence
 
     def expect_ending(self) -> None:
-        # Asking again would block the event loop while an earlier call waits for the cluster.
+        """Tell the parent not to complete the job when the handler returns."""
+        # A call that waits for the cluster holds the channel, so asking again could block the loop.
         if not self._is_ending_expected:
             with suppress(CallEnded):
                 self._parent.ask(methodcaller("expect_ending"))
@@ -166,7 +167,10 @@ class AsyncParentAttempt:
 
 
 async def _on_thread(function: Callable[[], None]) -> None:
-    """Like `asyncio.to_thread`, whose pool would still run a call that got no thread, but later."""
+    """Like `asyncio.to_thread`, but never start `function` after this call has raised.
+
+    If the pool cannot start a thread, it raises an error, but keeps the call queued.
+    """
     permit = Future[None]()
 
     def run() -> None:
