@@ -45,7 +45,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 @pytest.fixture(scope="session")
-def _kvorum_idle_clusters() -> Iterator[list[Cluster]]:
+def _kvorum_idle_clusters() -> Iterator[list["Cluster"]]:
     clusters: list[Cluster] = []
     yield clusters
     for cluster in clusters:
@@ -54,10 +54,10 @@ def _kvorum_idle_clusters() -> Iterator[list[Cluster]]:
 
 @pytest.fixture
 def kvorum_cluster(
-    _kvorum_idle_clusters: list[Cluster],
+    _kvorum_idle_clusters: list["Cluster"],
     pytestconfig: pytest.Config,
     monkeypatch: pytest.MonkeyPatch,
-) -> Iterator[Cluster]:
+) -> Iterator["Cluster"]:
     """A running local Kvorum cluster that contains no keys, named keyspaces or leases.
 
     During the test, every clerk that was given no endpoints or comes from `kvorum.open` uses it,
@@ -91,14 +91,14 @@ def kvorum_cluster(
 
 
 @pytest.fixture
-def kvorum_clerk(kvorum_cluster: Cluster) -> Iterator[Clerk]:
+def kvorum_clerk(kvorum_cluster: "Cluster") -> Iterator["Clerk"]:
     """A `Clerk` that is connected to `kvorum_cluster`."""
     with kvorum_cluster.clerk(TIMEOUT_S) as clerk:
         yield clerk
 
 
 @pytest.fixture
-def kvorum_async_clerk(kvorum_cluster: Cluster) -> Iterator[AsyncClerk]:
+def kvorum_async_clerk(kvorum_cluster: "Cluster") -> Iterator["AsyncClerk"]:
     """An `AsyncClerk` that is connected to `kvorum_cluster`."""
     # A clerk belongs to no event loop, so a plain fixture works with every asyncio plugin.
     with closing(kvorum_cluster.async_clerk(TIMEOUT_S)) as clerk:
@@ -162,7 +162,7 @@ def _own_fork_server() -> Iterator[None]:
     threading.Thread(target=stop, name="kvorum-fork-server", daemon=True).start()
 
 
-def _reset(cluster: Cluster) -> bool:
+def _reset(cluster: "Cluster") -> bool:
     """Delete all keys, keyspaces and leases, so that the next test can reuse the cluster.
 
     Returns False if it cannot be reused: a node is down, or the test changed the membership,

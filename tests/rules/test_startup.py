@@ -1,5 +1,6 @@
 """What each kind of process imports, and when. Imports are most of the time that a start takes."""
 
+import inspect
 import re
 import subprocess
 import sys
@@ -9,6 +10,7 @@ from http.client import HTTPConnection
 import pytest
 
 import kvorum
+from kvorum.cluster import pytest_plugin
 from kvorum.cluster.embedded import startup
 from kvorum.cluster.operations.processes import shut_down
 from kvorum.gateways.web.security import page_token
@@ -77,6 +79,13 @@ def test_a_node_loads_its_web_gateway_at_the_start(monkeypatch):
 
     assert "kvorum.gateways.web.server" in imported(before)
     assert not imported(after)
+
+
+def test_the_annotations_of_the_pytest_plugin_can_be_evaluated():
+    """An application's pytest may be older than 8.4, and does so in every run."""
+    for value in vars(pytest_plugin).values():
+        if getattr(value, "__module__", None) == pytest_plugin.__name__:
+            inspect.signature(value)
 
 
 APPLICATION = """
