@@ -24,7 +24,7 @@ from ..net.addresses import is_local
 from ..net.keys import FILE as KEY_FILE
 from ..net.keys import LOST_KEY_ADVICE, make_key, read_cluster_id, read_key
 from ..platforms.clocks import wait_until
-from ..platforms.files import exists
+from ..platforms.files import exists, list_directory
 from ..platforms.processes import interpreter, pid_namespace
 from ..storage.identity import node_directories
 from .control import send_request
@@ -295,7 +295,7 @@ class ClusterHandle(NamedTuple):
         """Raise `ConfigError` if the directory has data that a new cluster.key would not fit."""
         configured = [self.data / node.name for node in self.config.nodes]
         for directory in (*configured, *node_directories(self.data)):
-            if any(directory.glob("*")):
+            if list_directory(directory):
                 raise ConfigError(
                     f"{self.data} has data of {directory.name} but no {KEY_FILE}: {LOST_KEY_ADVICE}"
                 )

@@ -29,6 +29,19 @@ def exists(path: Path) -> bool:
     return True
 
 
+def list_directory(path: Path) -> list[Path]:
+    """Return a directory's entries in order, or none if it is missing or belongs to another user.
+
+    `Path.glob` hides all other errors too, so a directory on a failing disk would look empty.
+    """
+    if not exists(path):
+        return []
+    try:
+        return sorted(path.iterdir())
+    except FileNotFoundError, NotADirectoryError, PermissionError:
+        return []
+
+
 def sync(descriptor: int) -> None:
     """Make a file or directory durable. On macOS, fsync leaves the data in the drive's cache."""
     if hasattr(fcntl, "F_FULLFSYNC"):

@@ -14,7 +14,7 @@ from zlib import crc32
 from msgspec import ValidationError, convert
 
 from ..messages.hello import MemberStage, MemberState
-from ..platforms.files import sync
+from ..platforms.files import list_directory, sync
 from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
 FORMAT = 11
@@ -137,7 +137,7 @@ def node_directories(data: Path) -> list[Path]:
 
     A node's name has no dot, so copies that were set aside, such as NODE.damaged, are left out.
     """
-    candidates = (path for path in sorted(data.glob("*")) if "." not in path.name)
+    candidates = (path for path in list_directory(data) if "." not in path.name)
     # Unlike `Path.is_file`, this does not raise for lost+found, which only root may enter.
     return [path for path in candidates if os.path.isfile(path / MEMBER_FILE)]  # noqa: PTH113
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from ..messages.history import CorruptRecord
 from ..messages.meta import ALL_DATABASES, SHARD_DATABASES
 from ..messages.peer import SYSTEM_REGION
-from ..platforms.files import exists, make_directory, sync_directory
+from ..platforms.files import exists, list_directory, make_directory, sync_directory
 from .address_space import RAISE_LIMIT_HINT, map_sizes
 from .boot import RecoveredState, load_region
 from .damage import check_usable
@@ -122,7 +122,7 @@ class PeerDirectory:
 
     def listing(self) -> list[tuple[int, int, bool]]:
         """Return `(region ID, replica ID, is damaged)` for each replica directory on disk."""
-        names = sorted(path.name for path in self._path.glob("*"))
+        names = sorted(path.name for path in list_directory(self._path))
         matches = filter(None, map(_NAME.fullmatch, names))
         return [(int(match[1]), int(match[2]), bool(match[3])) for match in matches]
 

@@ -26,6 +26,7 @@ from ...client.target import TIMEOUT_S
 from ...config import LAUNCHER_RECORD, ConfigError, find_config, load, seconds
 from ...kv.clerk.op.admin import list_regions
 from ...platforms.descriptors import inheritable_descriptors
+from ...platforms.files import exists
 from ..commands import CommandError
 from ..files import config_and_data_options
 from ..options import ConnectionOptions, connection_options
@@ -231,7 +232,7 @@ def _local_target(config: Path | None, data: Path | None, stack: ExitStack) -> T
     """Find the local cluster. An embedded node is kept running until `stack` is closed."""
     file = config or find_config()
     if data is None:
-        was_started_here = not config and (load(file).data_directory / LAUNCHER_RECORD).is_file()
+        was_started_here = not config and exists(load(file).data_directory / LAUNCHER_RECORD)
         if not was_started_here:
             return load_target(file)
     cluster = select_existing(Selector(config, data))

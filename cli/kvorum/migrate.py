@@ -17,6 +17,7 @@ from ...client import AsyncClerk, Clerk, KvorumError, Target
 from ...cluster.handle import OperationError, Selector
 from ...config import ConfigError
 from ...gateways.etcd.migration import MigrationError
+from ...platforms.files import exists
 from ..commands import Command
 from ..files import FILE, atomic_output, is_standard_output
 from ..options import ConnectionOptions, connection_options, destination_options, prompt_password
@@ -116,7 +117,7 @@ def import_(
 
 def _live_source(source: str, etcdctl: dict[str, Any]) -> LiveEtcd | None:
     """Return the etcd member that `source` names, or None if it names a file."""
-    if Path(source).exists():
+    if exists(Path(source)):
         origins = map(click.get_current_context().get_parameter_source, etcdctl)
         if ParameterSource.COMMANDLINE in origins:
             raise ConfigError(

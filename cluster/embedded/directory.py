@@ -29,7 +29,7 @@ from ...host.markers import FIRST_START, LAST_ADDRESS
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory
-from ...platforms.files import exists, write_private_file
+from ...platforms.files import exists, list_directory, write_private_file
 from ..files.data_directory import GITIGNORE, check_format, has_supervisor, make_private
 from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, WrongKey
 
@@ -56,7 +56,7 @@ def check(data: Path, key: keys.ClusterKey | None) -> None:
     if is_read_only or not os.access(existing, os.W_OK | os.X_OK):
         raise DirectoryUnwritable(f"{existing} is not writable: check its owner and permissions")
     # List first: another process may be setting up, and writes the config before any other file.
-    names = {path.name for path in data.glob("*")} - _HARMLESS_FILES
+    names = {path.name for path in list_directory(data)} - _HARMLESS_FILES
     for name in names & {EMBEDDED_CONFIG, keys.FILE}:  # whoever wrote them could connect
         if (owner := (data / name).stat().st_uid) != os.geteuid():
             raise DirectoryUnwritable(

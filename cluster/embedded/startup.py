@@ -16,6 +16,7 @@ from ...host.markers.outdated import describe_outdated
 from ...messages.supervisor import ChildState
 from ...net.addresses import is_local
 from ...platforms.clocks import POLL_INTERVAL_S, wait_until
+from ...platforms.files import list_directory
 from ...platforms.processes import interpreter, reap_daemons
 from ..files.data_directory import has_running_node, has_supervisor, try_lock
 from ..files.logs import log_path
@@ -188,7 +189,7 @@ def _check_can_start(cluster: ClusterHandle) -> None:
         )
     if not wait_until(lambda: not has_running_node(data, name), RELEASE_S):
         raise DirectoryLocked(f"{data / name} is locked by a process without a supervisor: stop it")
-    has_data = any((data / cluster.local_nodes[0].name).glob("*"))
+    has_data = bool(list_directory(data / cluster.local_nodes[0].name))
     if len(cluster.config.nodes) == 1 and not has_data and not directory.is_empty(data):
         raise OpenError(
             f"the data in {data / name} is lost: check that its volume is mounted, or restore it."

@@ -13,7 +13,7 @@ import yaml
 from ...config import CONFIG_FILE, Config, ConfigError, NodeAddress, load
 from ...host.markers import FIRST_START
 from ...net.keys import FILE as KEY_FILE
-from ...platforms.files import exists, make_directory
+from ...platforms.files import exists, list_directory, make_directory
 from ...storage.identity import has_joined
 from ..files.data_directory import (
     GITIGNORE,
@@ -102,7 +102,7 @@ def _claim(directory: Path) -> Path:
             " `kvorum up --etcd`"
         )
     data = directory / SUBDIRECTORY
-    if read_record(data) or (any(data.glob("*")) and not exists(data / LOCK)):
+    if read_record(data) or (list_directory(data) and not exists(data / LOCK)):
         raise ConfigError(f"{data} holds other files: use another --data-dir")
     make_directory(directory)
     make_directory(data)

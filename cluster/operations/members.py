@@ -47,7 +47,7 @@ from ...kv.clerk.op.admin import remove_member, set_member, set_outage, set_zone
 from ...messages.meta import OUTAGE_MS
 from ...messages.supervisor import ChildState
 from ...net.addresses import bound_address, is_free, is_local
-from ...platforms.files import exists, make_directory, sync_directory
+from ...platforms.files import exists, list_directory, make_directory, sync_directory
 from ..embedded.directory import EVERY_INTERFACE, is_own_name
 from ..files.data_directory import has_running_node, has_supervisor
 from ..files.deletion import check_cluster, is_node_directory
@@ -603,7 +603,7 @@ class MemberChanges:
         directory, node = self._cluster.data / name, self._find(name)
         if node is None:
             node = self._allocate_node(name)
-            if any(directory.glob("*")):
+            if list_directory(directory):
                 raise ConfigError(f"{directory} is not empty: move it away or choose another name")
             if self._cluster.embedded_node:
                 make_directory(directory)  # see `ClusterHandle.runs`

@@ -184,6 +184,16 @@ def test_a_file_that_cannot_be_examined_does_not_count_as_missing(tmp_path, monk
             files.exists(tmp_path / "file")
 
 
+def test_a_directory_on_a_failing_disk_does_not_count_as_empty(tmp_path, monkeypatch):
+    (tmp_path / "file").touch()
+    assert files.list_directory(tmp_path) == [tmp_path / "file"]
+    assert files.list_directory(tmp_path / "file") == files.list_directory(tmp_path / "other") == []
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "iterdir", Mock(side_effect=OSError(errno.EIO, "failing")))
+        with pytest.raises(OSError, match="failing"):
+            files.list_directory(tmp_path)
+
+
 def test_each_new_directory_is_synced_into_its_parent(tmp_path, monkeypatch):
     synced: list[Path] = []
     monkeypatch.setattr(files, "sync_directory", synced.append)
