@@ -63,7 +63,6 @@ class OutgoingSnapshot:
         """Record that the follower has stored all snapshot bytes before `next_offset`."""
         self.acked_offset = next_offset
         self.idle_ticks = 0
-        self.backoff = 1
         self._forget_probes()
 
     def on_timeout(self) -> None:

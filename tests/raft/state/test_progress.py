@@ -174,7 +174,8 @@ def test_resuming_a_snapshot_requests_its_chunk_again():
     assert (outgoing.chunk_requested, outgoing.all_sent, outgoing.resend_due) == (False,) * 3
 
 
-def test_snapshot_backoff_doubles_and_resets_on_ack():
+def test_snapshot_timeout_doubles_and_an_ack_only_restarts_the_timer():
+    """With a short timeout after each ack, a follower with a slow disk would get duplicates."""
     outgoing = OutgoingSnapshot(SNAPSHOT)
     backoffs = []
     for _ in range(3):
@@ -185,7 +186,7 @@ def test_snapshot_backoff_doubles_and_resets_on_ack():
     outgoing.idle_ticks = 3
     outgoing.on_acknowledged(7)
 
-    assert (outgoing.acked_offset, outgoing.backoff, outgoing.idle_ticks) == (7, 1, 0)
+    assert (outgoing.acked_offset, outgoing.backoff, outgoing.idle_ticks) == (7, BACKOFF_MAX, 0)
 
 
 def replicating(match_index: int = 0) -> Progress:
