@@ -7,6 +7,7 @@ import traceback
 from contextlib import suppress
 from pathlib import Path
 
+from ..platforms import preload_tracebacks  # noqa: F401 - formatting one must import nothing
 from .logging import EventLog
 
 REPEAT_S = 60.0

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ..messages.peer import SYSTEM_REGION
-from ..platforms import preload  # noqa: F401 - logging a traceback must import nothing
+from ..platforms import preload  # noqa: F401 - a running node must import nothing
 from ..platforms.systemd import is_journal, with_priority
 
 LEVELS = {"debug": 0, "info": 1, "warning": 2, "error": 3}

@@ -2,6 +2,8 @@
 
 from traceback import format_exception, format_exception_only, format_tb
 
+from ..platforms import preload_tracebacks  # noqa: F401 - formatting one must import nothing
+
 ERROR_BYTES_MAX = 4_000
 """How much of an error is stored."""
 

@@ -11,6 +11,7 @@ memory.py       The heap and the address space.
 pages.py        The pages of mapped files.
 sodium.py       The choice of a libsodium.
 preload.py      The modules that the standard library imports on first use.
+preload_tracebacks.py  Those that it imports to format a traceback.
 system.py       Access to the C library and /proc.
 
 Each function tests for the feature that it needs, not for the name of the system. Only this file

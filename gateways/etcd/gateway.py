@@ -16,6 +16,7 @@ from prometheus_client.core import Metric
 from ...client import AsyncClerk, Encryption, Target
 from ...client.admin.monitor import identify
 from ...messages.gateway_health import GatewayHealth, GatewayState
+from ...platforms import preload_tracebacks  # noqa: F401 - formatting one must import nothing
 from ...platforms.signals import stop_signals
 from ..connections import ConnectionTracker, DropReporter, connection_limit
 from ..metrics import certificate_metrics

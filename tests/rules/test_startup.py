@@ -43,7 +43,7 @@ def test_clerk_get_loads_few_modules(endpoint):
     modules = imported(done.stderr)
     assert "kvorum.cli.clerk.reads" in modules
     assert len(ours(modules)) <= 240
-    assert not modules & {"lmdb", "prometheus_client", "rich", "yaml"}
+    assert not modules & {"_colorize", "lmdb", "prometheus_client", "rich", "yaml"}
     assert not modules & {"kvorum.cluster", "kvorum.jobs", "kvorum.raft"}
 
 
@@ -106,15 +106,14 @@ for create in db.cache, db.lock, db.election, db.watch:
         pass
 assert set(sys.modules) == loaded, set(sys.modules) - loaded
 
+from kvorum.jobs import AsyncScheduler, Queue, Scheduler
+
+loaded = set(sys.modules)
 try:
     db.gett
 except AttributeError:
     logging.exception("a traceback with a suggestion")
 assert set(sys.modules) == loaded, set(sys.modules) - loaded
-
-from kvorum.jobs import AsyncScheduler, Queue, Scheduler
-
-loaded = set(sys.modules)
 
 def handle(job: Undefined[bytes] | None):  # as if it were imported only for a type checker
     called.set()
