@@ -1,5 +1,6 @@
 """The blocking clerk under gevent's monkey patching, alone and in gunicorn."""
 
+import re
 import shutil
 import socket
 import subprocess
@@ -15,6 +16,13 @@ from tests.support.waiting import until
 
 pytest.importorskip("gevent")
 pytestmark = pytest.mark.exhaustive
+
+GEVENT_FORK_BUG = re.compile(
+    r"Exception ignored in atfork callback .*gevent\.threading.*\n"
+    r"Traceback .*\n(?:  .*\n)+"
+    r"TypeError: _ThreadHandle\._set_done\(\) takes no keyword arguments\n"
+)
+"""What gevent 26.9 prints at a fork if any thread is older than its patch, even without Kvorum."""
 
 APP = """
 import os, kvorum, green_app
@@ -107,7 +115,9 @@ def test_calls_block_only_their_own_greenlet(steps):
     command = [sys.executable, "-Wignore::DeprecationWarning", "green_app.py", *steps.split()]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
-    assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
+    is_patched_late = steps.index("open") < steps.index("patch")
+    errors = GEVENT_FORK_BUG.sub("", done.stderr) if is_patched_late else done.stderr
+    assert done.returncode == 0 and "Traceback" not in errors, done.stderr
 
 
 @pytest.mark.slow
