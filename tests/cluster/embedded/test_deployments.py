@@ -199,7 +199,9 @@ def test_only_the_owner_reaches_the_node_even_after_root_restarts_it(stack):
     owner, other = (
         ("setpriv", f"--reuid={n}", f"--regid={n}", "--clear-groups") for n in (54321, 54322)
     )
-    if subprocess.run([*owner, sys.executable, "-c", "import kvorum"], check=False).returncode:
+    # Without `env`, setpriv would use root's capabilities to reach an interpreter under /root.
+    probe = [*owner, "env", sys.executable, "-c", "import kvorum"]
+    if subprocess.run(probe, check=False).returncode:
         pytest.skip("other users cannot read this installation")
     os.chown(data, 54321, 54321)
     app = App(stack, *owner, sys.executable, data=data)
