@@ -2,16 +2,12 @@
 
 import signal
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from types import FrameType
 
-from ..platforms.signals import Terminated, raise_terminated, stop_signals, termination_signals
+from ..platforms.signals import StopRequests, Terminated, stop_signals, termination_signals
 from .output import warn
-
-REPEAT_S = 0.25
-"""Signals this close together count as one. `timeout` signals its child, and then its group."""
 
 Handler = Callable[[int, FrameType | None], object]
 
@@ -23,23 +19,23 @@ def on_termination(handler: Handler) -> Iterator[None]:
         yield
 
 
-def merging_repeated_signals() -> AbstractContextManager[None]:
+@contextmanager
+def merging_repeated_signals() -> Iterator[None]:
     """Raise `KeyboardInterrupt` or `Terminated` during the block, once for each request to stop.
 
     SIGHUP counts only as the first signal, because both the shell and the kernel report a closed
     terminal, and any time may pass between the two.
     """
-    raised_at: float | None = None
+    requests = StopRequests()
 
     def interrupt(number: int, _frame: FrameType | None) -> None:
-        nonlocal raised_at
-        now = time.monotonic()
-        if raised_at is not None and (number == signal.SIGHUP or now - raised_at < REPEAT_S):
+        if requests.count and number == signal.SIGHUP:
             return
-        raised_at = now
-        raise KeyboardInterrupt if number == signal.SIGINT else Terminated
+        if requests.accept_signal():
+            raise KeyboardInterrupt if number == signal.SIGINT else Terminated
 
-    return _handling(_interrupting_signals(), interrupt)
+    with _handling(_interrupting_signals(), interrupt):
+        yield
 
 
 @contextmanager
@@ -84,7 +80,7 @@ def if_interrupted(advice: str) -> Iterator[None]:
 
     The advice says what is left, and how to go on. This can also decorate a command.
     """
-    with on_termination(raise_terminated):
+    with merging_repeated_signals():
         try:
             yield
         except KeyboardInterrupt:

@@ -19,6 +19,7 @@ from typing import Any
 import msgspec
 
 from ..client import Clerk, Compacted, KvorumError, LeaseExpired, op
+from ..platforms.signals import StopRequests
 from .integration import connector, is_impossible, needs_extra
 
 with needs_extra("celery"):
@@ -225,15 +226,21 @@ class KvorumScheduler(Scheduler):
 
 @contextmanager
 def _deferred_shutdown() -> Iterator[None]:
-    """Delay SIGTERM and SIGINT until the block ends, unless they are repeated.
+    """Delay SIGTERM and SIGINT until the block ends, or a second request to stop arrives.
 
     Celery exits from inside its signal handler, which would lose a claimed but unsent firing.
     """
-    received = []
+    requests = StopRequests()
+    deferred = []
 
     def defer(number: int, _frame: object) -> None:
-        received.append(number)
-        signal.signal(number, handlers[number])
+        if not requests.accept_signal():
+            return
+        if requests.count == 1:
+            deferred.append(number)
+        else:
+            signal.signal(number, handlers[number])
+            signal.raise_signal(number)
 
     handlers: dict[int, Any] = {}
     if threading.current_thread() is threading.main_thread():
@@ -245,5 +252,5 @@ def _deferred_shutdown() -> Iterator[None]:
     finally:
         for number, handler in handlers.items():
             signal.signal(number, handler)
-        for number in received:
+        for number in deferred:
             signal.raise_signal(number)

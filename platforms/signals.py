@@ -2,6 +2,36 @@
 
 import signal
 
+from .clocks import monotonic
+
+REPEAT_S = 1.0
+"""uv can repeat a signal after 200 ms, and a busy thread can delay the handler further."""
+
+
+class StopRequests:
+    """Counts each request to stop once, although it may arrive as several signals.
+
+    `uv run` and `timeout` forward a signal to their child, which has already got it if it was sent
+    to the whole process group. A signal within `REPEAT_S` of the last one that counted is therefore
+    ignored, whichever signal it is.
+
+    Attributes:
+        count: The number of signals that have counted.
+    """
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._counted_at = 0.0
+
+    def accept_signal(self) -> bool:
+        """Record that a signal has arrived, and return whether it is a new request."""
+        now = monotonic()
+        if self.count and now - self._counted_at < REPEAT_S:
+            return False
+        self._counted_at = now
+        self.count += 1
+        return True
+
 
 def termination_signals() -> list[signal.Signals]:
     """Return SIGTERM, and SIGHUP unless `nohup` has ignored it. A closed terminal sends SIGHUP."""

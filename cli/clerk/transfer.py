@@ -25,11 +25,10 @@ from ...client.admin.region_admin import read_catalog
 from ...client.bulk import BulkClerk
 from ...kv.clerk.op.values import encode_key, to_milliseconds
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
-from ...platforms.signals import raise_terminated
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
 from ..output import ExitCode, format_count, print_json, wait_reporter, warn
-from ..termination import if_interrupted, on_termination
+from ..termination import if_interrupted, merging_repeated_signals
 from .output import encode_json, json_field
 from .ranges import Query, prefix_or_bounds, snapshot_options
 from .session import WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
@@ -116,7 +115,7 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
 @click.argument("file", type=FILE, default="-")
 @click.option("--missing", is_flag=True, help="Create only missing keys.")
 @pass_session
-@on_termination(raise_terminated)
+@merging_repeated_signals()
 def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
     """Import the keys and values of an export.
 

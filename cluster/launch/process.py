@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from ...config import LAUNCHER_RECORD, ConfigError
 from ...host.markers import DOWN, UNINSTALLED
-from ...platforms.signals import stop_signals
+from ...platforms.signals import StopRequests, stop_signals
 from ...platforms.systemd import Notifier
 from ..files import data_directory
 from ..handle import ClusterHandle
@@ -41,16 +41,21 @@ def supervise(
     UNINSTALLED.remove(cluster.data)
     notifier = Notifier() if waiter else Notifier.from_environment()  # only in the foreground
     waiter = waiter or StartupWaiter(math.inf, lambda error: None if error else notifier.ready())
+    requests = StopRequests()
 
-    def stop(*_: object) -> None:
+    def stop() -> None:
         notifier.stopping()
         supervisor.request_stop()
+
+    def on_signal(*_: object) -> None:
+        if requests.accept_signal():
+            stop()
 
     if embedded:
         observer = embedded(cluster, observer, stop)
     supervisor = Supervisor(cluster, observer, waiter)
     for number in stop_signals():
-        signal.signal(number, stop)
+        signal.signal(number, on_signal)
     try:
         record = cluster.record()._replace(is_daemon=embedded is not None)
         data_directory.write_record(cluster.data, record)

@@ -9,6 +9,7 @@ from typing import Any
 
 from ...concurrency.forks import around_fork, current_process
 from ...platforms.clocks import monotonic
+from ...platforms.signals import StopRequests
 
 STOP_SIGNALS = signal.SIGTERM, signal.SIGINT
 
@@ -22,9 +23,12 @@ class _Listener:
         self._stop_within = stop_within
         self._grace = grace
         self._deadline = math.inf
+        self._requests = StopRequests()
 
     def on_signal(self) -> bool:
         """Begin the grace period, or end it. Return False if the stop is stuck."""
+        if not self._requests.accept_signal():
+            return True
         self._stop_within(self._grace)
         self._deadline = min(self._deadline, monotonic() + self._grace)
         self._grace = 0
@@ -43,7 +47,7 @@ def can_handle_signals() -> bool:
 
 @contextmanager
 def stopping_on_signals(stop_within: Callable[[float], object], grace: float) -> Iterator[None]:
-    """Call `stop_within(grace)` at the first signal, and `stop_within(0)` at further ones.
+    """Call `stop_within(grace)` at the first request to stop, and `stop_within(0)` at later ones.
 
     Python runs signal handlers only on the main thread. On another thread, this therefore has an
     effect only if the main thread has also entered `stopping_on_signals`.

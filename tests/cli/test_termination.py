@@ -57,15 +57,32 @@ def raised_by(number: int) -> type[KeyboardInterrupt] | None:
             ],
             id="timeout after ctrl-c",
         ),
+        pytest.param(
+            [
+                (0, signal.SIGINT, KeyboardInterrupt),
+                (0.9, signal.SIGINT, None),
+                (1.1, signal.SIGINT, KeyboardInterrupt),
+            ],
+            id="an ignored signal does not extend the second",
+        ),
     ],
 )
 def test_each_request_to_stop_raises_once(monkeypatch, timeline):
     clock = Mock()
-    monkeypatch.setattr("kvorum.cli.termination.time", clock)
+    monkeypatch.setattr("kvorum.platforms.signals.monotonic", clock)
     with merging_repeated_signals():
         for seconds, number, expected in timeline:
-            clock.monotonic.return_value = seconds
+            clock.return_value = seconds
             assert raised_by(number) is expected
+
+
+@pytest.mark.usefixtures("default_signals")
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_forwarded_signal_does_not_interrupt_the_cleanup_of_a_command(monkeypatch, number):
+    monkeypatch.setattr("kvorum.platforms.signals.monotonic", lambda: 0)
+    with if_interrupted("repeat it"):
+        assert raised_by(number)
+        assert not raised_by(number)
 
 
 @pytest.mark.usefixtures("default_signals")

@@ -127,7 +127,10 @@ def test_the_client_loads_nothing_from_jobs():
 
 def test_integrations_use_only_the_public_client():
     public = {f"kvorum.client.{name}" for name in kvorum.__all__}
-    allowed = public | {"kvorum.concurrency.threads.check_uwsgi_allows_threads"}  # for own threads
+    allowed = public | {  # these concern the process, and not the cluster
+        "kvorum.concurrency.threads.check_uwsgi_allows_threads",
+        "kvorum.platforms.signals.StopRequests",
+    }
     used = imports(*INTEGRATIONS)
     assert {each.name for each in used if each.package not in (None, "jobs")} <= allowed
 

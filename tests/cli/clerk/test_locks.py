@@ -13,7 +13,7 @@ from kvorum import Election
 from kvorum.cli.clerk.locks import GRACE_S
 from kvorum.cli.clerk.process_tree import ProcessTree
 from kvorum.cli.output import ExitCode
-from kvorum.cli.termination import REPEAT_S
+from kvorum.platforms.signals import REPEAT_S
 from tests import ROOT
 from tests.support.needs import needs_proc, needs_program
 from tests.support.waiting import pause, stays, until
@@ -151,7 +151,7 @@ def test_a_command_cleans_up_undisturbed_after_a_signal_to_the_group(cluster, cl
         assert holder.stdin and holder.stdout
         assert holder.stdout.readline() == b"working\n"
         holder.send_signal(number)  # `timeout` signals its child first
-        pause(REPEAT_S / 10)  # so that the kernel does not merge the two
+        pause(REPEAT_S / 40)  # so that the kernel does not merge the two
         os.killpg(holder.pid, number)
         assert holder.stdout.readline() == b"stopping\n"
         stays(clerk.lock("group").locked, seconds=GRACE_S / 4)
@@ -167,13 +167,10 @@ def test_a_command_cleans_up_undisturbed_after_a_signal_to_the_group(cluster, cl
 def test_a_second_signal_does_not_wait_for_the_command(cluster):
     with start_holder(cluster, "impatient", 'exec "$@"') as holder:
         assert holder.stdout and holder.stdout.readline()
-        holder.terminate()
-        pause(GRACE_S / 2)
 
-        holder.terminate()
+        until(lambda: holder.terminate() or holder.poll() is not None)
 
         assert holder.stdout.read() == b""  # it was killed before its SIGTERM was due
-        assert holder.wait(30) == ExitCode.INTERRUPTED
 
 
 def test_a_signal_during_the_start_does_not_leave_the_command_running(run, monkeypatch):

@@ -10,12 +10,14 @@ import signal
 import subprocess
 import sys
 import termios
+import time
 
 import pytest
 
 from kvorum.cli.clerk import main as command_line
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.files.data_directory import read_record
+from kvorum.platforms.signals import REPEAT_S
 from tests import ROOT
 from tests.cli.kvorum.sandbox import FAKE, Sandbox, status
 from tests.support.waiting import DEADLINE_S, until
@@ -356,6 +358,21 @@ def test_up_without_a_terminal_prints_events_until_ctrl_c(sandbox):
     assert process.returncode == 0
     assert error == ""
     assert all(f"node{node} stopped" in out for node in (1, 2, 3))
+
+
+@pytest.mark.slow
+def test_up_kills_its_nodes_only_at_a_later_signal(sandbox):
+    (sandbox.data.parent / "config.yaml").write_text("supervisor: {stop_timeout_ms: 600000}")
+    sandbox.set_behaviour("node1", "ignore SIGTERM")
+    process = sandbox.spawn("up", *sandbox.up_arguments)
+    assert process.stdout
+    assert any("is up" in line for line in process.stdout)
+    started = time.monotonic()
+
+    until(lambda: process.terminate() or process.poll() is not None)
+
+    assert time.monotonic() - started >= REPEAT_S
+    assert "killing the remaining nodes" in process.communicate()[0]
 
 
 @pytest.mark.exhaustive

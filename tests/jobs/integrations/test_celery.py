@@ -148,11 +148,21 @@ def test_a_broken_schedule_or_state_does_not_stop_other_entries(db):
     assert beat.schedule["celery.backend_cleanup"].total_run_count == 1
 
 
-def test_an_interrupt_waits_until_a_claimed_firing_is_sent(db):
+@pytest.mark.parametrize(
+    ("signal_times", "expected"),
+    [
+        pytest.param([0], ["report"], id="one signal"),
+        pytest.param([0, 0.2], ["report"], id="forwarded by uv"),
+        pytest.param([0, 1], [], id="a second request"),
+    ],
+)
+def test_an_interrupt_waits_until_a_claimed_firing_is_sent(db, monkeypatch, signal_times, expected):
     sent = []
+    monkeypatch.setattr("kvorum.platforms.signals.monotonic", Mock(side_effect=signal_times))
 
     def send(name, *_args: object, **_options: object):
-        signal.raise_signal(signal.SIGTERM)
+        for _ in signal_times:
+            signal.raise_signal(signal.SIGTERM)
         sent.append(name)
 
     beat = Beat(db)
@@ -163,7 +173,7 @@ def test_an_interrupt_waits_until_a_claimed_firing_is_sent(db):
             beat.sent_at(HOUR_LATER)
     finally:
         signal.signal(signal.SIGTERM, previous)
-    assert sent == ["report"]
+    assert sent == expected
 
 
 def test_invalid_settings_fail_at_once():

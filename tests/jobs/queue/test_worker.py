@@ -7,6 +7,7 @@ import time
 from collections import Counter
 from contextlib import ExitStack
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +15,7 @@ from kvorum import Clerk, LeaseExpired, TooLarge, Unavailable, op
 from kvorum.jobs import AsyncQueue, Queue, Scheduler
 from kvorum.jobs.queue.claims import ClaimOptions
 from kvorum.jobs.queue.surveys import Surveys
+from kvorum.jobs.runners.signals import stopping_on_signals
 from kvorum.jobs.wakeups import Wakeups
 from tests.jobs import handlers
 from tests.support.waiting import async_until, until
@@ -197,6 +199,23 @@ def test_sigterm_lets_running_jobs_finish_within_the_grace_period(clerk, run, ta
     # The last job starts only if the first one finishes before the signal is handled.
     assert [(job.value, job.attempt) for job in left[:1]] == [(b"hang", 1)]
     assert b"wait" not in [job.value for job in left]
+
+
+def test_only_a_later_signal_ends_the_grace_period(monkeypatch):
+    clock, periods = Mock(), list[float]()
+    monkeypatch.setattr("kvorum.platforms.signals.monotonic", clock)
+
+    def signal_at(seconds: float, number: signal.Signals) -> None:
+        clock.return_value = seconds
+        signal.raise_signal(number)
+
+    with stopping_on_signals(periods.append, grace=25):
+        signal_at(0, signal.SIGINT)
+        signal_at(0.2, signal.SIGINT)
+        signal_at(0.9, signal.SIGTERM)
+        assert periods == [25]
+        signal_at(1, signal.SIGTERM)
+        assert periods == [25, 0]
 
 
 def test_a_wait_ends_even_if_its_timeout_passes_before_it_has_begun():
