@@ -41,7 +41,13 @@ class EtcdServer(NamedTuple):
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Register the `kvorum_nodes` ini option."""
-    parser.addini("kvorum_nodes", "The number of nodes in kvorum_cluster.", default="3")
+    # From version 9, pytest checks the type of a value in `[tool.pytest]`.
+    value_type: Any = None  # a string, which is all that earlier versions need
+    if pytest.version_tuple >= (9, 2):
+        value_type = int | str
+    elif pytest.version_tuple >= (9, 0):  # these accept no union
+        value_type = "int"
+    parser.addini("kvorum_nodes", "The number of nodes in kvorum_cluster.", value_type, default="3")
 
 
 @pytest.fixture(scope="session")

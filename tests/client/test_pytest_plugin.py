@@ -180,6 +180,14 @@ def test_embedded_clerks_use_the_fixtures_cluster(tmp_path):
     assert not (tmp_path / "late").exists()
 
 
+@pytest.mark.parametrize("value", ["1", '"1"'])
+def test_the_number_of_nodes_can_be_set_in_native_toml(tmp_path, value):
+    (tmp_path / "pyproject.toml").write_text(f"[tool.pytest]\nkvorum_nodes = {value}\n")
+    test = "def test_size(kvorum_cluster): assert len(kvorum_cluster.names) == 1"
+    (tmp_path / "test_application.py").write_text(test)
+    subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, check=True)
+
+
 def check_passes(directory, tests: str) -> None:
     (directory / "pytest.ini").write_text("[pytest]\nkvorum_nodes = 1\nfilterwarnings = error\n")
     (directory / "test_application.py").write_text(tests)
