@@ -39,6 +39,7 @@ from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
 from .functions import check_has_run, check_not_generator, is_coroutine_function
 from .hints import ProcessLocal
 from .procedures import POLL_S, AnyTransport
+from .tracebacks import log_error
 
 logger = logging.getLogger("kvorum")
 
@@ -396,8 +397,8 @@ class Watch[V = bytes](BaseWatch[V]):
                             self._checkpoint = self._loop.positions
                         try:
                             check_has_run(callback(self._pop_event()), "the callback")
-                        except Exception:
-                            logger.exception("the callback of %r failed", self)
+                        except Exception as error:  # noqa: BLE001 - logged
+                            log_error(logger, error, "the callback of %r failed", self)
             except Exception as error:  # noqa: BLE001 - passed to the application
                 check_has_run(self._report(error, on_error), "on_error")
             finally:
@@ -521,8 +522,8 @@ class AsyncWatch[V = bytes](BaseWatch[V]):
                     try:
                         if inspect.isawaitable(result := callback(self._pop_event())):
                             await result
-                    except Exception:
-                        logger.exception("the callback of %r failed", self)
+                    except Exception as error:  # noqa: BLE001 - logged
+                        log_error(logger, error, "the callback of %r failed", self)
             except ClerkClosed:
                 return
             except Exception as error:  # noqa: BLE001 - passed to the application

@@ -19,6 +19,7 @@ from typing import Any
 import msgspec
 
 from ..client import Clerk, Compacted, KvorumError, LeaseExpired, op
+from ..client.tracebacks import log_error
 from ..platforms.signals import StopRequests
 from .integration import connector, is_impossible, needs_extra
 
@@ -140,8 +141,8 @@ class KvorumScheduler(Scheduler):
             except OperationalError as error:
                 logger.warning("beat: Standing by: cannot reach the broker: %s", error)
                 self._leadership.resign()
-            except Exception:
-                logger.exception("beat: Standing by after an error")
+            except Exception as error:  # noqa: BLE001 - logged
+                log_error(logger, error, "beat: Standing by after an error")
                 self._leadership.resign()
             return RETRY_S
 
@@ -190,8 +191,8 @@ class KvorumScheduler(Scheduler):
         try:
             is_due, delay_s = self.is_due(entry)
             return is_due, min(math.inf if delay_s is None else delay_s, self.max_interval)
-        except Exception:
-            logger.exception("beat: Cannot calculate the next run of %s", entry.name)
+        except Exception as error:  # noqa: BLE001 - logged
+            log_error(logger, error, "beat: Cannot calculate the next run of %s", entry.name)
             return False, self.max_interval
 
     def _send(self, entry: ScheduleEntry) -> None:

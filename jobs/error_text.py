@@ -1,7 +1,6 @@
 """Describes the failure of an attempt in a text that is short enough to store."""
 
-from traceback import format_exception, format_exception_only, format_tb
-
+from ..client.tracebacks import format_error
 from ..platforms import preload_tracebacks  # noqa: F401 - formatting one must import nothing
 
 ERROR_BYTES_MAX = 4_000
@@ -15,25 +14,15 @@ HEAD_LENGTH_MIN = 50
 
 def describe_failure(error: BaseException | str) -> str:
     """Return the text of a failure, with an exception's traceback, in at most ERROR_BYTES_MAX."""
-    text = error if isinstance(error, str) else _format(error, has_frames=True)
+    text = error if isinstance(error, str) else format_error(error, has_frames=True)
     data = text.strip().encode(errors="replace")
     return _shorten(data, ERROR_BYTES_MAX).decode(errors="ignore")
 
 
 def describe_error(error: BaseException | str) -> str:
     """Return a short description of a failure that is safe to store."""
-    text = error if isinstance(error, str) else _format(error, has_frames=False).strip()
+    text = error if isinstance(error, str) else format_error(error, has_frames=False).strip()
     return _shorten(text, ERROR_CHARACTERS_MAX).encode(errors="replace").decode()
-
-
-def _format(error: BaseException, *, has_frames: bool) -> str:
-    try:
-        return "".join(format_exception(error) if has_frames else format_exception_only(error))
-    except Exception:  # noqa: BLE001 - a worker must survive any error of its handler
-        # To add a hint to a ModuleNotFoundError, Python imports the parent package and lists
-        # directories. That fails if the parent is missing too, or without a free descriptor.
-        frames = format_tb(error.__traceback__) if has_frames else []
-        return "".join([*frames, f"{type(error).__qualname__}: {error}"])
 
 
 def _shorten[S: (str, bytes)](text: S, length: int) -> S:

@@ -29,6 +29,7 @@ from itertools import count
 from typing import Any, NamedTuple, Self
 
 from ...client.functions import check_blocking
+from ...client.tracebacks import log_error
 from ...kv.clerk import op
 from ...kv.clerk.interruptions import is_interruption
 from ...kv.clerk.op import Duration, Item, Request
@@ -405,7 +406,8 @@ class Tickets:
         except Exception as error:  # it would otherwise fail every `take` that recovers the job
             if is_interruption(error):
                 raise
-            logger.exception("backoff(%d) has failed, so the default backoff applies", failures)
+            message = "backoff(%d) has failed, so the default backoff applies"
+            log_error(logger, error, message, failures)
             return delay_ms(default_backoff(failures))
 
 

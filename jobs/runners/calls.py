@@ -9,6 +9,7 @@ from traceback import format_list
 from typing import NamedTuple, Self
 
 from ...client.errors import UsageError
+from ...client.tracebacks import log_error
 from ...kv.commands.transaction import Compare
 from ..error_text import describe_error, describe_failure
 from ..queue.claims import ClaimedJob, ClaimTime
@@ -103,7 +104,7 @@ class Failure(NamedTuple):
         """
         template = "%s " + event.replace("%", "%%")
         if self.exception is not None:
-            logger.error(template, attempt, exc_info=self.exception)
+            log_error(logger, self.exception, template, attempt)
             return
         stack, newline, reason = self.details.rpartition("\n")
         template += ": " + reason.replace("%", "%%") + "%s"

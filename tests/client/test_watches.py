@@ -5,6 +5,7 @@ import multiprocessing
 import os
 import pickle
 import threading
+from importlib import metadata
 from queue import SimpleQueue
 
 import pytest
@@ -16,7 +17,7 @@ from kvorum.client.watch import THREAD_NAME
 from kvorum.kv.clerk.outcomes import NEVER
 from kvorum.kv.clerk.stream import CREDIT_BYTES
 from tests.client.conftest import run_in_fork
-from tests.support.waiting import until
+from tests.support.waiting import async_until, until
 
 DEADLINE_S = 30.0
 
@@ -170,6 +171,21 @@ def test_an_exception_in_a_callback_is_logged_and_the_watch_continues(cluster, c
         assert asyncio.run(main()) == [0.5, 0.5]
     errors = [record.exc_info[0] for record in caplog.records if record.name == "kvorum"]
     assert errors == [ZeroDivisionError] * 2
+
+
+async def test_a_watch_continues_after_an_error_that_python_cannot_format(cluster, clerk, caplog):
+    seen = list[bytes]()
+
+    def load_plugin(event: Event) -> None:
+        seen.append(event.key)
+        metadata.version("missing.package")
+
+    async with cluster.async_clerk(DEADLINE_S) as other, other.watch("plugin").each(load_plugin):
+        with clerk.watch("plugin").each(load_plugin):
+            await other.put_many({"plugin/a": "", "plugin/b": ""})
+            await async_until(lambda: caplog.text.count("in load_plugin") == 4)
+    assert sorted(seen) == [b"plugin/a", b"plugin/a", b"plugin/b", b"plugin/b"]
+    assert "missing.package" in caplog.text
 
 
 def test_an_event_has_the_full_item_before_and_after(clerk):

@@ -128,6 +128,7 @@ def test_the_client_loads_nothing_from_jobs():
 def test_integrations_use_only_the_public_client():
     public = {f"kvorum.client.{name}" for name in kvorum.__all__}
     allowed = public | {  # these concern the process, and not the cluster
+        "kvorum.client.tracebacks.log_error",
         "kvorum.concurrency.threads.check_uwsgi_allows_threads",
         "kvorum.platforms.signals.StopRequests",
     }

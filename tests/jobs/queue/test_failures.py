@@ -22,6 +22,18 @@ def test_an_error_is_described_even_if_python_cannot_format_it():
     assert "in version" in details and details.endswith(describe_error(caught.value))
 
 
+def test_a_worker_logs_errors_that_python_cannot_format(clerk, caplog):
+    def load_plugin(_argument):
+        return metadata.version("missing.package")
+
+    queue = Queue(clerk, "plugins", max_attempts=2, backoff=load_plugin)
+    queue.put("job")
+    with queue.work(load_plugin, background=True):
+        until(lambda: queue.counts().dead)
+    assert "the default backoff applies" in caplog.text and "now a dead letter" in caplog.text
+    assert all("missing.package" in message for message in caplog.messages)
+
+
 def test_the_log_names_the_queue_and_the_dead_letter(clerk, caplog):
     def handle(job):
         with job:
