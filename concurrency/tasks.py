@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from typing import Any
 
 _tasks: set[asyncio.Task[Any]] = set()
@@ -26,3 +27,20 @@ def start_task[T](function: Callable[[], Awaitable[T]], name: str) -> asyncio.Ta
     _tasks.add(task)
     task.add_done_callback(_tasks.discard)
     return task
+
+
+async def on_thread(function: Callable[[], None]) -> None:
+    """Like `asyncio.to_thread`, but never start `function` after this call has raised.
+
+    If the pool cannot start a thread, it raises an error, but keeps the call queued.
+    """
+    permit = Future[None]()
+
+    def run() -> None:
+        if permit.set_running_or_notify_cancel():
+            function()
+
+    try:
+        await asyncio.to_thread(run)
+    finally:
+        permit.cancel()

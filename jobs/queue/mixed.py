@@ -13,11 +13,12 @@ from typing import Any, Self
 
 from ...client.errors import UsageError
 from ...concurrency.forks import current_process
+from ...concurrency.tasks import on_thread
 from ...kv.clerk.op import Duration, Request
 from ...kv.commands.transaction import Compare
 from ..error_text import describe_failure
 from ._sync.job import Job
-from .job import AsyncAttemptLike
+from .attempt import AsyncJobAttempt
 from .keys import delay_ms
 
 
@@ -46,7 +47,9 @@ class MixedJob[V = bytes](Job[V]):
         return self
 
     async def __aexit__(self, _type: object, error: BaseException | None, *_: object) -> None:
-        await asyncio.to_thread(self.__exit__, _type, error)
+        if error is not None:  # the job must not be completed, even if no thread reports the error
+            self._attempt.expect_ending()
+        await on_thread(partial(self.__exit__, _type, error))
 
 
 class LoopAttempt:
@@ -55,7 +58,7 @@ class LoopAttempt:
     On the loop's own thread, which must not block, each method returns a coroutine instead.
     """
 
-    def __init__(self, attempt: AsyncAttemptLike) -> None:
+    def __init__(self, attempt: AsyncJobAttempt) -> None:
         self._attempt = attempt
         self._loop = asyncio.get_running_loop()
         self._thread = threading.current_thread()
@@ -69,6 +72,9 @@ class LoopAttempt:
 
     def fence(self) -> Compare:
         return self._attempt.fence()
+
+    def expect_ending(self) -> None:
+        self._attempt.expect_ending()
 
     def done(self, writes: Sequence[Request[Any]]) -> Awaitable[None] | None:
         return self._run(partial(self._attempt.done, writes))

@@ -1,10 +1,8 @@
 """The objects behind a `Job` or a `Run` in a child process. They forward to the parent."""
 
-import asyncio
 import math
 import threading
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from operator import attrgetter, methodcaller
@@ -13,6 +11,7 @@ from typing import Any
 from ...client.errors import UsageError
 from ...client.lease import BaseLease, Terms
 from ...concurrency.forks import current_process
+from ...concurrency.tasks import on_thread
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
 from ...kv.clerk.op.requests import bind
@@ -150,34 +149,17 @@ class AsyncParentAttempt:
 
     async def done(self, writes: Sequence[Request[Any]]) -> None:
         self._attempt.expect_ending()
-        await _on_thread(partial(self._attempt.done, writes))
+        await on_thread(partial(self._attempt.done, writes))
 
     async def requeue(self, wait_ms: int) -> None:
         self._attempt.expect_ending()
-        await _on_thread(partial(self._attempt.requeue, wait_ms))
+        await on_thread(partial(self._attempt.requeue, wait_ms))
 
     async def fail(self, error: str) -> None:
         self._attempt.expect_ending()
-        await _on_thread(partial(self._attempt.fail, error))
+        await on_thread(partial(self._attempt.fail, error))
 
     async def leave_block(self, error: str | None, *, is_interrupt: bool) -> None:
         if error is not None:
             self._attempt.expect_ending()
-        await _on_thread(partial(self._attempt.leave_block, error, is_interrupt=is_interrupt))
-
-
-async def _on_thread(function: Callable[[], None]) -> None:
-    """Like `asyncio.to_thread`, but never start `function` after this call has raised.
-
-    If the pool cannot start a thread, it raises an error, but keeps the call queued.
-    """
-    permit = Future[None]()
-
-    def run() -> None:
-        if permit.set_running_or_notify_cancel():
-            function()
-
-    try:
-        await asyncio.to_thread(run)
-    finally:
-        permit.cancel()
+        await on_thread(partial(self._attempt.leave_block, error, is_interrupt=is_interrupt))

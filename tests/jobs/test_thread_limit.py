@@ -169,6 +169,15 @@ async def test_a_call_that_a_child_could_not_send_is_not_forgotten(cluster, cler
     assert queue.counts().dead == (0 if result else 1)
 
 
+@pytest.mark.parametrize("processes", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_blocking_queue_does_not_forget_a_failed_block_without_a_thread(clerk, processes):
+    queue = Queue(clerk, f"blocking {processes}", max_attempts=1)
+    queue.put("block")
+    with queue.work(handlers.end_without_a_thread, processes=processes, background=True):
+        until(lambda: queue.counts()[:3] == (0, 0, 0))
+    assert queue.counts().dead == 1
+
+
 @loop_fails
 @pytest.mark.parametrize("loop", ["_claim_loop", "_send_loop", "_run_loop", "_tick"])
 def test_work_raises_the_error_that_has_ended_a_loop(clerk, monkeypatch, loop):

@@ -107,9 +107,9 @@ class JobAttempt:
         self._free_lease()
 
     def expect_ending(self) -> None:
-        """Keep the handler's return from completing the job, because a child means to end it.
+        """Keep the handler's return from completing the job, because it means to end the attempt.
 
-        The child's call may never arrive, as when its writes are invalid or it gets no thread.
+        The handler's call may never arrive, as when its writes are invalid or it gets no thread.
         """
         self._is_ending_expected = True
 
