@@ -8,6 +8,7 @@ import pickle
 import signal
 import socket
 import sys
+import warnings
 from collections.abc import Awaitable
 from contextlib import closing
 from multiprocessing import spawn
@@ -37,6 +38,8 @@ def main(descriptor: int, stack_descriptor: int) -> None:
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
     if isinstance(sys.stdout, io.TextIOWrapper):  # a crash or a kill would lose buffered output
         sys.stdout.reconfigure(line_buffering=True)
+    # Python warns whenever it formats a frame of the main script that `_Loader` has imported.
+    warnings.filterwarnings("ignore", "Module globals is missing", DeprecationWarning, "linecache")
     # The parent learns of this process's death when the socket closes, so nobody may inherit it.
     connection = socket.socket(fileno=descriptor)
     connection.set_inheritable(False)

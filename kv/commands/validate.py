@@ -184,7 +184,8 @@ class Validator:
             if opcode in _MEMBER_CHANGES:
                 self.changes_members = True
             self.may_be_internal |= opcode in _MAYBE_INTERNAL
-            if opcode in _AUDITED or operation[SPACE] == USERS:
+            space = operation[SPACE]  # or a number, which `python -bb` would refuse to compare
+            if opcode in _AUDITED or (type(space) is bytes and space == USERS):
                 self.is_audited = True
             if opcode in self._above_level_1:
                 self.feature_level = max(self.feature_level, COMMANDS[opcode].feature_level)
