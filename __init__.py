@@ -10,6 +10,16 @@ docs/reference/api/stability.md says what is stable. The names are imported on f
 `kvorum.raft` loads without ZeroMQ and a node does not load the client library.
 """
 
+import sys
+
+# Under `-X lazy_imports=all`, Python would defer the imports that register the commands, and those
+# that must precede a fork. That mode is therefore off until the end of this file, which then loads
+# the whole library.
+_is_all_lazy = sys.get_lazy_imports() == "all"
+if _is_all_lazy:
+    sys.set_lazy_imports("normal")
+
+from importlib import import_module
 from pathlib import Path
 
 lazy from .client import (
@@ -160,3 +170,10 @@ __all__ = [
     "op",
     "open_async",
 ]  # without `open`, so that `from kvorum import *` does not shadow the builtin
+
+if _is_all_lazy:
+    try:
+        for _module in ".client", ".cluster.embedded.api", ".cluster.testing", ".jobs":
+            import_module(_module, __name__)
+    finally:
+        sys.set_lazy_imports("all")

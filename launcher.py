@@ -41,6 +41,17 @@ def require_supported_python() -> None:
     )
 
 
+def require_normal_imports() -> None:
+    """If Python defers all imports, as with PYTHON_LAZY_IMPORTS=all, start again without that mode.
+
+    Turning it off here would be too late: in that mode, importing `kvorum` loads ZeroMQ, and a node
+    must choose its libsodium first. The variable stays set for the programs that a command starts.
+    """
+    if sys.flags.lazy_imports == 1:  # type: ignore[attr-defined]
+        command = [sys.executable, "-Xlazy_imports=normal", __file__, *sys.argv[1:]]
+        os.execv(sys.executable, command)  # noqa: S606 - our own interpreter, no shell
+
+
 def use_environment(missing: ModuleNotFoundError) -> NoReturn:
     """Handle a missing dependency: continue in the checkout's .venv, or exit with advice."""
     if (missing.name or "kvorum").partition(".")[0] == "kvorum":
@@ -63,6 +74,7 @@ def continue_in_venv() -> None:
 
 def main() -> int:
     """Run the `kvorum` command and return its exit code."""
+    require_normal_imports()
     # These imports need import_checkout().
     from kvorum.cli import exit_if_unsupported, imports, interrupt  # noqa: PLC0415
 
@@ -89,5 +101,6 @@ def etcd() -> int:
 
 if __name__ == "__main__":
     require_supported_python()
+    require_normal_imports()  # before the import, which would otherwise need the dependencies
     import_checkout()
     sys.exit(main())

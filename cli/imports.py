@@ -5,6 +5,7 @@ again at exit, would take a quarter of a short command's time.
 """
 
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -17,6 +18,7 @@ def own_process() -> None:
     """Declare that this process is a command of Kvorum, and not a program that calls one."""
     global _is_own_process  # noqa: PLW0603 - it describes the process
     _is_own_process = True
+    sys.set_lazy_imports("normal")  # PYTHON_LAZY_IMPORTS is meant for applications
 
 
 @contextmanager

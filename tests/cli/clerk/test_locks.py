@@ -168,7 +168,9 @@ def test_a_second_signal_does_not_wait_for_the_command(cluster):
     with start_holder(cluster, "impatient", 'exec "$@"') as holder:
         assert holder.stdout and holder.stdout.readline()
 
-        until(lambda: holder.terminate() or holder.poll() is not None)
+        while holder.poll() is None:
+            holder.terminate()
+            pause(REPEAT_S / 10)
 
         assert holder.stdout.read() == b""  # it was killed before its SIGTERM was due
 
