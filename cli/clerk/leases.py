@@ -7,6 +7,7 @@ import click
 from ...client import Consistency, op
 from ...client.lease import RENEWALS_PER_TTL
 from ..commands import Command, Group
+from ..durations import Duration
 from ..output import ExitCode
 from .output import Result, json_field
 from .ranges import consistency_option
@@ -27,13 +28,16 @@ def lease() -> None:
     examples=["clerk lease grant 60", 'clerk put workers/7 up --lease "$(clerk lease grant 60)"'],
     exit_codes=WRITE_EXIT_CODES,
 )
-@click.argument("seconds", type=float)
+@click.argument("seconds", type=Duration(), metavar="TTL")
 @click.option(
     "lease_id", "--lease", type=int, default=0, metavar="ID", help="Use this ID, not a new one."
 )
 @pass_session
 def grant(session: CliSession, seconds: float, lease_id: int) -> None:
-    """Grant a lease with a TTL of SECONDS, and print its ID."""
+    """Grant a lease, and print its ID.
+
+    TTL is a number of seconds, or a duration such as 90s or 1h30m.
+    """
 
     def render(granted: int, revision: int) -> Result:
         fields = {"lease": granted, "ok": bool(granted), "revision": revision}

@@ -14,6 +14,7 @@ from ...client.recipes._sync.lock import Lock
 from ...platforms.clocks import wait_until
 from ...platforms.processes import adopting_orphans
 from ..commands import Command, CommandError
+from ..durations import Duration
 from ..output import ExitCode
 from ..termination import merging_repeated_signals, postponing_signals
 from .output import Result, json_field
@@ -26,18 +27,26 @@ CHECK_S = 0.1
 GRACE_S = 2.0
 """How long processes get to exit by themselves before they are signalled or killed."""
 
+
+def _refuse_negative(
+    _ctx: click.Context, _param: click.Parameter, seconds: float | None
+) -> float | None:
+    if seconds is not None and seconds < 0:
+        raise click.BadParameter(f"{seconds:g} must not be negative")
+    return seconds
+
+
 ttl_option = click.option(
     "--ttl",
-    type=float,
+    type=Duration(),
     default=10.0,
     show_default=True,
-    metavar="SECONDS",
     help="If this process dies, the next client takes over after this long.",
 )
 wait_option = click.option(
     "--wait",
-    type=click.FloatRange(0),
-    metavar="SECONDS",
+    type=Duration(),
+    callback=_refuse_negative,
     help="Give up after waiting this long. 0 tries once. Default: wait forever.",
 )
 

@@ -28,6 +28,7 @@ from ...kv.clerk.op.admin import list_regions
 from ...platforms.descriptors import inheritable_descriptors
 from ...platforms.files import exists
 from ..commands import CommandError
+from ..durations import Duration
 from ..files import config_and_data_options
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, wants_json
@@ -121,15 +122,6 @@ def is_sharded(clerk: Clerk, space: bytes) -> bool:
     return bool(space and clerk.call(list_regions(space)).spaces)
 
 
-def _parse_duration(text: str | float) -> float:
-    """Convert a number of seconds, or a number with the unit ms, s or m, to seconds."""
-    text = str(text)
-    for unit, factor in (("ms", 0.001), ("s", 1), ("m", 60)):
-        if text.endswith(unit):
-            return float(text.removesuffix(unit)) * factor
-    return float(text)
-
-
 def pass_session(command: Callable[..., None]) -> Callable[..., None]:
     """Add the shared options to a command, which receives a `CliSession` as its first argument."""
 
@@ -140,11 +132,10 @@ def pass_session(command: Callable[..., None]) -> Callable[..., None]:
         "--timeout",
         "--command-timeout",
         "timeout",
-        type=_parse_duration,
-        metavar="SECONDS",
+        type=Duration(),
         default=TIMEOUT_S,
         show_default=True,
-        help="The timeout of each request, in seconds or with a unit: 500ms, 5s, 1m.",
+        help="The timeout of each request, in seconds or with a unit: 500ms, 90s, 1h30m.",
     )
     @click.option(
         "-w",

@@ -14,6 +14,7 @@ from ...client import Clerk, CrossShard, Event, Watch
 from ...kv.clerk.op.requests import read_changes
 from ...kv.clerk.op.values import encode_key
 from ..commands import Command, CommandError
+from ..durations import Duration
 from ..output import ExitCode
 from .output import encode_json, json_field, write_line, write_row
 from .ranges import etcdctl_range, select_range
@@ -47,8 +48,7 @@ VARIABLE_BYTES_MAX = 100_000
 @click.option("deletes", "--no-deletes", flag_value=False, default=True, help="Skip deletions.")
 @click.option(
     "--progress",
-    type=float,
-    metavar="SECONDS",
+    type=Duration(),
     help="Print the revision after this long without an event. SIGUSR1 prints it at once.",
 )
 @click.option(

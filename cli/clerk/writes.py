@@ -12,6 +12,7 @@ from ...kv.clerk.op.values import UNSET, encode_key, key_range
 from ...messages.client import VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..confirmation import confirm_whole_space
+from ..durations import Duration
 from ..output import ExitCode
 from .deletions import undo_hint, yes_option
 from .output import Result, item_fields, json_field, missing_key, value_text
@@ -22,7 +23,7 @@ previous_option = click.option(
     "previous", "--prev-kv", "--previous", is_flag=True, help="Print the previous value."
 )
 ttl_option = click.option(
-    "--ttl", type=float, metavar="SECONDS", help="Expire the key after this long."
+    "--ttl", type=Duration(), help="Expire the key after this long: 60, 90s, 1h30m."
 )
 lease_option = click.option(
     "--lease", type=int, default=0, metavar="ID", help="Attach the key to this lease."
@@ -188,7 +189,7 @@ def append(session: CliSession, key: bytes, value: bytes | None, *, previous: bo
 )
 @click.argument("key", type=BYTES)
 @click.argument("amount", type=int, default=1)
-@click.option("--ttl", type=float, metavar="SECONDS", help="The TTL, if this creates the key.")
+@click.option("--ttl", type=Duration(), help="The TTL, if this creates the key.")
 @previous_option
 @pass_session
 def increment(
@@ -208,10 +209,13 @@ def increment(
     cls=Command, examples=["clerk expire session/42 60"], exit_codes=WRITE_EXIT_CODES | MISSING_KEY
 )
 @click.argument("key", type=BYTES)
-@click.argument("seconds", type=float)
+@click.argument("seconds", type=Duration(), metavar="TTL")
 @pass_session
 def expire(session: CliSession, key: bytes, seconds: float) -> None:
-    """Set the TTL of a key, replacing any TTL or lease."""
+    """Set the TTL of a key, replacing any TTL or lease.
+
+    TTL is a number of seconds, or a duration such as 90s or 1h30m.
+    """
     write_key(session, key, op.expire(key, seconds), failure=missing_key(key, {}))
 
 

@@ -25,7 +25,7 @@ from ...config import ConfigError
 from ...messages.access import USERS
 from ...messages.codec import INTEGER_MAX
 from ..commands import Group, describe_error
-from ..durations import parse_duration
+from ..durations import Period
 from ..files import STANDARD_STREAM, atomic_output, is_standard_output
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wait_reporter, wants_json, warn
@@ -182,8 +182,7 @@ def create(
 )
 @click.option(
     "--every",
-    callback=parse_duration,
-    metavar="DURATION",
+    type=Period(),
     help="Repeat at this interval, such as 30m, 6h or 1d, and retry failures. Default: run once.",
 )
 @_fast_option

@@ -24,6 +24,7 @@ from ...messages.meta import BackupRecord
 from ...net.keys import FILE as KEY_FILE
 from ...platforms.files import exists
 from ..commands import Command
+from ..durations import Duration
 from ..options import named_after_command
 from ..output import ExitCode, report, wait_reporter, warn
 from ..termination import if_interrupted
@@ -62,8 +63,8 @@ ALREADY_EXISTS = (
 )
 @click.option(
     "--timeout",
+    type=Duration(),
     default=60.0,
-    metavar="SECONDS",
     show_default=True,
     help="How long to wait for the nodes.",
 )

@@ -11,16 +11,17 @@ from ...cluster.embedded.commands import keep_running
 from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...cluster.status.members import LocalMonitor, check_identity
 from ...config import seconds
+from ..durations import Duration
 from ..files import STANDARD_STREAM
 from ..options import ConnectionOptions
 from .selection import select_existing
 
 node_timeout_option = click.option(
     "--timeout",
+    type=Duration(),
     default=TIMEOUT_S,
     show_default=True,
     callback=lambda _, __, value: seconds("--timeout", value),
-    metavar="SECONDS",
     help="How long to wait for a node that accepts the connection.",
 )
 

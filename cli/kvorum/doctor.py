@@ -11,7 +11,7 @@ from ...cluster.doctor.load import check_load
 from ...cluster.doctor.survey import survey_local, survey_remote
 from ...cluster.handle import ClusterHandle, Selector
 from ..commands import Command
-from ..durations import parse_duration
+from ..durations import Period
 from ..options import ConnectionOptions, connection_options, named_after_command
 from ..output import ExitCode, format_table, report, wants_json
 from ..progress import spinner
@@ -38,8 +38,7 @@ COLOURS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red"}
     "--backup-age",
     default="26h",
     show_default=True,
-    callback=parse_duration,
-    metavar="DURATION",
+    type=Period(),
     help="The maximum age of the last backup.",
 )
 @node_timeout_option

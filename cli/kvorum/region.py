@@ -26,6 +26,7 @@ from ...messages.health import health_of
 from ...messages.peer import SYSTEM_REGION
 from ..clerk.output import json_field
 from ..commands import Group, as_invalid_input
+from ..durations import Duration
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_bytes, format_table, report, warn
 from ..progress import spinner
@@ -46,9 +47,8 @@ region_argument = click.argument("region_id", type=click.IntRange(0), metavar="I
 
 timeout_option = click.option(
     "--timeout",
-    type=float,
+    type=Duration(),
     callback=lambda _, __, value: None if value is None else seconds("--timeout", value),
-    metavar="SECONDS",
     help="How long to wait; by default, until there has been no progress for ten minutes."
     " The change continues after a timeout.",
 )

@@ -24,6 +24,7 @@ from ...host.logging import EventLog, stamp
 from ...host.output import queue_output
 from ...platforms.files import make_directory
 from ..commands import Command
+from ..durations import Duration
 from ..output import ExitCode, wants_json
 from .ports import check_ports
 from .selection import cluster_options, select_to_start, startup_options, warn_if_config_ignored
@@ -71,8 +72,8 @@ class EventPrinter:
 )
 @click.option(
     "--timeout",
+    type=Duration(),
     default=120.0,
-    metavar="SECONDS",
     show_default=True,
     help="How long --detach waits.",
 )

@@ -19,6 +19,11 @@ from tests.support.needs import needs_proc, needs_program
 from tests.support.waiting import pause, stays, until
 
 
+def test_lock_accepts_units_but_no_negative_wait(run):
+    assert run("lock", "units", "--ttl", "1m", "--wait", "500ms", "true")[0] == ExitCode.OK
+    assert run("lock", "units", "--wait", "-1", "true")[0] == ExitCode.INVALID
+
+
 def test_lock_runs_a_command_and_passes_on_its_exit_code(run, clerk):
     code, output, _ = run("lock", "job", "--", "sh", "-c", "echo $KVORUM_LOCK_TOKEN; exit 7")
 
