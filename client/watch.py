@@ -368,7 +368,7 @@ class Watch[V = bytes](BaseWatch[V]):
     ) -> Self:
         """Call a function for each event, on a new thread. Return the watch.
 
-        If the process forks, as with `gunicorn --preload` or `multiprocessing`, the callback runs
+        If the process forks, as with `gunicorn --preload` or `os.fork`, the callback runs
         in both the parent and the child. The child may receive again the events that were being
         handled during the fork. Children that a watch callback has forked do not run the callback.
 

@@ -94,8 +94,8 @@ def _restore_handlers() -> None:
         signal.signal(number, handler)
 
 
-# A forked child must not inherit the handlers, or `multiprocessing.Pool.terminate` could not end
-# it. The signals are blocked until they are restored, because Python drops one that arrives sooner.
+# A forked child must not inherit the handlers, or a pool that forks could not terminate it.
+# The signals are blocked until they are restored, because Python drops one that arrives sooner.
 
 
 def _block_signals() -> None:
