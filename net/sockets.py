@@ -61,13 +61,13 @@ _TCP_OPTIONS: dict[zmq.SocketOption, int] = _OPTIONS | {
     zmq.IMMEDIATE: 1,  # do not queue for an unreachable peer: the messages would be stale
     zmq.RECONNECT_IVL: 50,
     zmq.RECONNECT_IVL_MAX: 0,
-    zmq.CONNECT_TIMEOUT: 500,
+    zmq.CONNECT_TIMEOUT: 2000,  # other traffic on a link can raise its round trip to a second
     zmq.TCP_MAXRT: 1000,  # close the connection after this long without an acknowledgement
     zmq.TCP_KEEPALIVE: 1,
     zmq.TCP_KEEPALIVE_IDLE: 2,
     zmq.TCP_KEEPALIVE_INTVL: 1,
     zmq.TCP_KEEPALIVE_CNT: 3,
-    zmq.HANDSHAKE_IVL: 2000,  # close connections that do not complete the handshake
+    zmq.HANDSHAKE_IVL: 6000,  # close connections that do not complete its several round trips
     zmq.HEARTBEAT_IVL: 0,  # ZMTP heartbeats say nothing about Raft, and can abort the receiver
 }
 
@@ -88,9 +88,9 @@ BACKLOG = 256
 """The length of the queue of connections waiting to be accepted."""
 
 
-def context_for_many_sockets() -> Context:
+def context_for_many_sockets(io_threads: int = 1) -> Context:
     """Create a context with the highest socket limit. The default of 1,023 is too low."""
-    context: Context = zmq.Context()
+    context: Context = zmq.Context(io_threads)
     context.set(zmq.MAX_SOCKETS, context.get(zmq.SOCKET_LIMIT))
     return context
 

@@ -14,13 +14,19 @@ from ...messages.codec import CodecError
 from ...net.curve import Encryption, connection_keys
 from ...net.dialer import Dialer
 from ...net.resolver import resolve
-from ...net.sockets import Context, Socket, tcp_dealer
+from ...net.sockets import CLIENT_HANDSHAKE_MS, Context, Socket, tcp_dealer
 from ..loop import send
 
 POLL_INTERVAL_S = 1.0
 
 RECONNECT_S = 1.5
 """A node that has been silent for this long is assumed to be down, and gets a new connection."""
+
+HANDSHAKE_S = CLIENT_HANDSHAKE_MS / 1000
+"""A new connection gets this much longer, because its first status takes five round trips.
+
+A host name with several addresses still moves on to the next one after `RECONNECT_S`.
+"""
 
 REPLIES_PER_POLL_MAX = 64
 
@@ -55,12 +61,15 @@ class NodeProbe:
             except zmq.Again:
                 break
             self._on_reply(frames[0], now)
-        previous, is_silent = self._address, now - self._active_at >= RECONNECT_S
+        previous = self._address
+        silence_s = now - self._active_at
+        is_silent = silence_s >= RECONNECT_S
+        is_connecting = self.status is None and silence_s < RECONNECT_S + HANDSHAKE_S
         is_answering = not is_silent and self.status is not None and self.status.name == self._name
         self._address = resolve(
             self._endpoint, previous, has_failed=is_silent, is_answering=is_answering
         )
-        if self._address != previous or is_silent:
+        if self._address != previous or (is_silent and not is_connecting):
             # libzmq never retries a failed handshake, and would queue requests for a paused node.
             self._dialer.close()
             self._dialer = Dialer(self._create_socket, self._address, server_keys)

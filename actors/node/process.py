@@ -12,8 +12,6 @@ from functools import partial
 from pathlib import Path
 from threading import Event
 
-import zmq
-
 from ...config import Config
 from ...host.logging import EventLog
 from ...host.markers import OUTDATED
@@ -27,7 +25,7 @@ from ...messages.history import CorruptRecord
 from ...messages.payload import UnsupportedFeatureLevel
 from ...net.curve import Encryption
 from ...net.keys import follow_key
-from ...net.sockets import IO_THREADS, Context, PortUnavailable
+from ...net.sockets import IO_THREADS, Context, PortUnavailable, context_for_many_sockets
 from ...platforms.signals import stop_signals
 from ...platforms.systemd import Notifier
 from ...raft.replication import LogRegressionError
@@ -169,7 +167,7 @@ class NodeProcess:
         """
         for number in stop_signals():
             signal.signal(number, self._on_signal)
-        self.context = zmq.Context(IO_THREADS)
+        self.context = context_for_many_sockets(IO_THREADS)
         self._events = queue.SimpleQueue()  # discards the events of earlier actors
         if self._is_stopping:
             self._events.put("signal")

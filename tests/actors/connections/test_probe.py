@@ -1,10 +1,13 @@
 """A node that is not a member yet polls the other nodes for their status and members."""
 
+from contextlib import closing
+from unittest.mock import Mock
+
 import pytest
 import zmq
 
 from kvorum.actors.connections import probe as probe_module
-from kvorum.actors.connections.probe import ClusterProbe
+from kvorum.actors.connections.probe import ClusterProbe, NodeProbe
 from kvorum.messages.client import ListedMember, MemberList, MembersRequest, Status
 from kvorum.messages.client_codec import decode_request, encode
 from kvorum.net.curve import WITHOUT_KEY
@@ -63,3 +66,38 @@ def test_a_silent_node_has_no_status(probe, monkeypatch):
     monkeypatch.setattr(probe_module, "RECONNECT_S", 0.0)
 
     assert probe.statuses() == {}
+
+
+@pytest.fixture
+def dials_until(monkeypatch):
+    """A function that polls a silent node for some seconds, and returns the dialled addresses."""
+    clock, dialer = Mock(), Mock()
+    dialer.return_value.socket.recv_multipart.side_effect = zmq.Again
+    monkeypatch.setattr(probe_module, "time", clock)
+    monkeypatch.setattr(probe_module, "Dialer", dialer)
+    monkeypatch.setattr(probe_module, "send", Mock(return_value=False))
+
+    def dials_until(endpoint: str, seconds: float) -> list[str]:
+        dialer.reset_mock()
+        clock.monotonic.return_value = 0
+        with closing(NodeProbe(Mock(), "far", endpoint, WITHOUT_KEY)) as probe:
+            for tenths in range(round(10 * seconds) + 1):
+                clock.monotonic.return_value = tenths / 10
+                probe.poll()
+        return [call.args[1] for call in dialer.call_args_list]
+
+    return dials_until
+
+
+def test_a_new_connection_gets_time_for_its_handshake(dials_until):
+    assert len(dials_until("127.0.0.1:1", 6.4)) == 1
+    assert len(dials_until("127.0.0.1:1", 6.5)) == 2
+
+
+def test_a_dead_address_of_a_host_name_does_not_get_that_time(dials_until, monkeypatch):
+    def resolve(_endpoint, current="dead:1", *, has_failed=False, **_options: bool):
+        return "next:1" if has_failed else current
+
+    monkeypatch.setattr(probe_module, "resolve", resolve)
+
+    assert dials_until("localhost:1", 1.5) == ["dead:1", "next:1"]

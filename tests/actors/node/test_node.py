@@ -4,17 +4,22 @@ import gc
 import sys
 import tracemalloc
 from contextlib import closing
+from threading import Event
 
 import pytest
+import zmq
 
 from kvorum.actors.connections.member_key import create_member_key
 from kvorum.actors.node import wiring
 from kvorum.actors.node.process import CLEAN, FAILED, REFUSED, NodeProcess
 from kvorum.actors.node.wiring import run
 from kvorum.config import load
+from kvorum.host.logging import EventLog
 from kvorum.messages.hello import MemberStage
 from kvorum.messages.peer import SYSTEM_REGION, HardState
 from kvorum.net.keys import make_key, read_key
+from kvorum.net.sockets import IO_THREADS
+from kvorum.platforms.systemd import Notifier
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import OutOfSpace, StorageUnusable
 from kvorum.storage.identity import Identity
@@ -79,3 +84,24 @@ def test_only_raft_retains_the_log_entries_loaded_at_startup(monkeypatch, tmp_pa
         tracemalloc.stop()
 
     assert retained[0] < log_bytes / 2
+
+
+def test_a_node_can_open_enough_sockets_for_the_largest_cluster(monkeypatch, tmp_path):
+    """During a key rotation, a new node has 24 sockets for each of up to 63 peers."""
+    limits = []
+
+    def record_limit(context, _log):
+        limits.append((context.get(zmq.MAX_SOCKETS), context.get(zmq.IO_THREADS)))
+        raise StorageUnusable("the test has seen enough")
+
+    monkeypatch.setattr("kvorum.actors.node.process.ZapActor", record_limit)
+    monkeypatch.setattr("kvorum.actors.node.process.stop_signals", list)
+    make_key(tmp_path)
+    log = EventLog("node1", "error", "human")
+    process = NodeProcess(load(None), "node1", tmp_path, log, Event(), Notifier(), None)
+
+    with pytest.raises(StorageUnusable):
+        process.run_actors([])
+
+    ((sockets_max, io_threads),) = limits
+    assert sockets_max > 24 * 63 and io_threads == IO_THREADS
