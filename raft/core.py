@@ -3,10 +3,10 @@
     create    start, create
     input     step, tick, skip_tick, propose, propose_membership, read, transfer_leader,
               forget_leader, campaign, step_down, suspend, force_single_voter
-    output    ready
+    output    ready, expects_chunk
     feedback  persisted, applied, state_saved, unreachable,
               snapshot_sent, snapshot_failed, snapshot_staged, snapshot_refused
-    settings  set_delays, set_first_command, set_log_trailing_bytes
+    settings  set_delays, set_first_command, set_log_trailing_bytes, set_log_behind_bytes_max
 
 In each turn of its loop, a driver must:
 
@@ -55,7 +55,14 @@ from .membership import Action, Change, propose_membership
 from .reads import read
 from .ready import applied, persisted, ready
 from .roles import become_follower, reset_to_follower
-from .snapshot import snapshot_failed, snapshot_refused, snapshot_sent, snapshot_staged, state_saved
+from .snapshot import (
+    expects_chunk,
+    snapshot_failed,
+    snapshot_refused,
+    snapshot_sent,
+    snapshot_staged,
+    state_saved,
+)
 from .state.log import Log
 from .state.progress import ProgressState
 from .state.record import (
@@ -79,6 +86,7 @@ __all__ = [
     "applied",
     "campaign",
     "create",
+    "expects_chunk",
     "expedite_heartbeat",
     "force_single_voter",
     "forget_leader",
@@ -90,6 +98,7 @@ __all__ = [
     "reset_election_timer",
     "set_delays",
     "set_first_command",
+    "set_log_behind_bytes_max",
     "set_log_trailing_bytes",
     "skip_tick",
     "snapshot_failed",
@@ -260,6 +269,11 @@ def set_first_command(raft: Raft, payload: bytes) -> None:
 def set_log_trailing_bytes(raft: Raft, size: int) -> None:
     """Set how many bytes of applied entries log compaction keeps for lagging followers."""
     raft.config = raft.config._replace(log_trailing_bytes=size)
+
+
+def set_log_behind_bytes_max(raft: Raft, size: int) -> None:
+    """Set how many bytes of entries log compaction keeps at most for a responsive follower."""
+    raft.config = raft.config._replace(log_behind_bytes_max=size)
 
 
 def step(raft: Raft, message: Message) -> None:

@@ -14,7 +14,7 @@ from ..messages.peer import (
     InstallSnapshotReply,
     Snapshot,
 )
-from . import membership
+from . import membership, timeouts
 from .state.progress import OutgoingSnapshot, Progress, ProgressState
 from .state.record import IncomingSnapshot, Raft, Role, header, send, send_when_durable
 
@@ -74,6 +74,19 @@ def chunks_to_send(raft: Raft) -> list[InstallSnapshot]:
     return chunks
 
 
+def expects_chunk(raft: Raft, message: InstallSnapshot) -> bool:
+    """Return whether a chunk from `Ready.chunks_to_send` is still the next one to send.
+
+    While the driver reads a chunk, its transfer may end, or time out and request the chunk again.
+    """
+    progress = raft.progress.get(message.target)
+    install = progress.install if progress else None
+    if install is None or not install.chunk_requested or message.term != raft.current_term:
+        return False
+    expected = (install.snapshot.last_included_index, install.sent_offset)
+    return (message.last_included_index, message.offset) == expected
+
+
 def snapshot_sent(raft: Raft, message: InstallSnapshot, expected_bytes: int = 0) -> None:
     """Record that a snapshot chunk was sent to a follower, unless its transfer is obsolete.
 
@@ -82,12 +95,9 @@ def snapshot_sent(raft: Raft, message: InstallSnapshot, expected_bytes: int = 0)
         message: A chunk from `Ready.chunks_to_send`, with `data` and `done` filled in.
         expected_bytes: The estimated size of the snapshot, used only to report progress.
     """
-    progress = raft.progress.get(message.target)
-    install = progress.install if progress else None
-    if install is None or not install.chunk_requested or message.term != raft.current_term:
-        return
-    expected = (install.snapshot.last_included_index, install.sent_offset)
-    if (message.last_included_index, message.offset) == expected:
+    if expects_chunk(raft, message):
+        install = raft.progress[message.target].install
+        assert install is not None
         install.on_sent(len(message.data), done=message.done)
         install.expected_bytes = expected_bytes
 
@@ -232,7 +242,7 @@ def acknowledge(raft: Raft, leader: int, match_index: int) -> None:
 def _compactable_index(raft: Raft) -> int:
     """Return the highest index up to which the log should be compacted.
 
-    Entries that an active follower still needs are kept, so that the follower does not need a
+    Entries that a responsive follower still needs are kept, so that the follower does not need a
     snapshot. At most `log_behind_bytes_max` bytes are kept for that purpose. Every server also
     keeps some recent entries, because it may become leader and have to send them to others.
     """
@@ -242,11 +252,23 @@ def _compactable_index(raft: Raft) -> int:
         _index_before_bytes(raft, raft.last_applied, config.log_trailing_bytes),
     )
     for progress in raft.progress.values():
-        if progress.recent_active:  # an inactive follower may never return
+        if _is_responsive(raft, progress):  # a silent follower may never return
             install = progress.install
             needed_after = install.snapshot.last_included_index if install else progress.match_index
             index = min(index, needed_after)
     return max(index, _index_before_bytes(raft, raft.log.last_index, config.log_behind_bytes_max))
+
+
+def _is_responsive(raft: Raft, progress: Progress) -> bool:
+    """Return whether a follower has answered recently.
+
+    `recent_active` alone is not enough, because each quorum check clears it until the next reply.
+    """
+    if progress.recent_active:
+        return True
+    has_replied = progress.heartbeat_reply_at >= 0
+    silent_ticks = raft.clock - progress.heartbeat_reply_at
+    return has_replied and silent_ticks <= 2 * timeouts.quorum_timeout(raft)
 
 
 def _index_before_bytes(raft: Raft, last: int, bytes_max: int) -> int:

@@ -92,6 +92,12 @@ The node may become leader, and a lagging follower whose disk is also full has n
 snapshot. That follower can catch up only from the log.
 """
 
+FULL_DISK_BEHIND_BYTES = 16_777_216
+"""How many bytes of entries a leader with a full disk keeps for a follower that lags.
+
+A follower whose disk has hung still answers heartbeats, so its entries would fill the disk.
+"""
+
 REMOVE_TICKS = 10
 """The interval between attempts to remove a server from the Raft group.
 
@@ -142,6 +148,7 @@ class Peer:
         self._catch_ups = CatchUps(raft, self.member_tracker, tick_ms)
         self._catch_ups_due = 0  # in ticks
         self._is_disk_tight = False
+        self._behind_bytes_max = raft.config.log_behind_bytes_max  # while the disk has space
         self._handover: TimeoutNow | None = None  # see `_is_early_handover`
         self._health_check: HealthCheck | None = None
         self._member_command_index = 0  # of the last membership command that this server appended
@@ -293,15 +300,18 @@ class Peer:
             respond(ProposalRefused(region, number, ERROR_CODES.get(outcome, ErrorCode.NOT_LEADER)))
 
     def limit_log(self, trailing: int, space: DiskSpace) -> None:
-        """Set how many bytes of applied entries log compaction keeps for lagging followers.
+        """Set how many bytes of entries log compaction keeps for lagging followers.
 
-        The limit is `trailing` bytes. While the disk is full, it is capped at
-        `FULL_DISK_TRAILING_BYTES` to free space.
+        It keeps `trailing` bytes of applied entries, and more for a follower that responds. While
+        the disk is full or nearly full, both limits are lower.
         """
         self._is_disk_tight = space.is_tight or not space.has_space
+        behind = self._behind_bytes_max
         if self._is_disk_tight:
             trailing = min(trailing, FULL_DISK_TRAILING_BYTES)
+            behind = min(behind, FULL_DISK_BEHIND_BYTES)
         core.set_log_trailing_bytes(self.raft, trailing)
+        core.set_log_behind_bytes_max(self.raft, behind)
 
     def on_join_request(self, server: int) -> None:
         """Handle a server's request to join this Raft group.
@@ -456,8 +466,9 @@ class Peer:
         self._desired = message
 
     def _on_chunk_read(self, message: ChunkRead) -> None:
-        self._output.to_peers.append(message.chunk)
-        core.snapshot_sent(self.raft, message.chunk, message.expected_bytes)
+        if core.expects_chunk(self.raft, message.chunk):
+            self._output.to_peers.append(message.chunk)
+            core.snapshot_sent(self.raft, message.chunk, message.expected_bytes)
 
     def _on_snapshot_unavailable(self, message: SnapshotUnavailable) -> None:
         progress = self.raft.progress.get(message.peer)

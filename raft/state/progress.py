@@ -109,7 +109,7 @@ class Progress:
     recent_active: bool = False  # the follower has responded since the last quorum check
     commit_sent: int = 0  # the highest commit index that the follower was sent
     read_round: int = 0  # the latest heartbeat round that the follower has acknowledged
-    heartbeat_reply_at: int = -1  # the leader's clock at the follower's last heartbeat reply
+    heartbeat_reply_at: int = -1  # the leader's clock at the follower's last heartbeat reply, or -1
     inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes)
     inflight_bytes: int = 0
     install: OutgoingSnapshot | None = None  # set in the SNAPSHOT state

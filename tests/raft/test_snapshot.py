@@ -108,6 +108,20 @@ def test_log_is_not_kept_for_an_inactive_follower():
     assert server.raft.log.truncated_index == 5
 
 
+@pytest.mark.parametrize(("silent_timeouts", "truncated_index"), [(1, 1), (2, 1), (3, 5)])
+def test_a_quorum_check_does_not_make_a_follower_inactive(silent_timeouts, truncated_index):
+    """It clears `recent_active`, and a flush may come before the follower's next reply."""
+    server = leader_with_entries(entries=4, config=PAPER._replace(log_trailing_entries=0))
+    server.acked_by(3, index=1).receive(HeartbeatReply, 3)
+    for _ in range(silent_timeouts):
+        server.acked_by(2).tick(PAPER.election_ticks_max)
+    assert not server.raft.progress[3].recent_active
+
+    server.acked_by(2).save()
+
+    assert server.raft.log.truncated_index == truncated_index
+
+
 def test_log_after_a_snapshot_in_flight_is_kept():
     """§7: otherwise the follower would need one snapshot after another."""
     server = leader_with_entries(entries=4, config=PAPER._replace(log_trailing_entries=0))

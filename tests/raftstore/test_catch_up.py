@@ -205,13 +205,21 @@ def test_the_backlog_barely_grows_on_a_nearly_full_disk():
     assert move.rates[-1] == BYTES_PER_S_MIN
 
 
-def test_a_nearly_full_disk_keeps_no_backlog_for_a_stalled_follower():
+def test_a_nearly_full_disk_keeps_16_mib_for_a_stalled_follower():
     move = Move(2_048 * MIB)
     move.run(3, load=MIB)
     move.peer.limit_log(0, DiskSpace(has_space=True, is_tight=True))
     move.run(60, stores=False, load=MIB)
 
-    assert move.log_bytes <= 32 * MIB
+    assert move.log_bytes <= 17 * MIB  # compaction keeps whole entries
+
+
+def test_a_lagging_follower_gets_its_full_backlog_again_once_the_disk_has_space():
+    move = Move(2_048 * MIB)
+    move.peer.limit_log(0, DiskSpace(has_space=True, is_tight=True))
+    move.peer.limit_log(0, DiskSpace(has_space=True))
+
+    assert move.raft.config.log_behind_bytes_max == RaftConfig().log_behind_bytes_max
 
 
 def test_a_new_peer_acknowledges_no_more_than_it_can_apply():

@@ -374,6 +374,20 @@ def test_a_snapshot_chunk_is_read_sent_and_tracked():
     assert peer.raft.progress[2].install.all_sent
 
 
+def test_a_chunk_that_was_requested_again_during_its_read_is_sent_once():
+    peer = compacted_leader()
+    (first,) = [message for message in settle(peer).to_server if isinstance(message, ReadChunk)]
+    peer.raft.progress[2].install.resume()  # as after the answer to a probe
+    (second,) = [message for message in settle(peer).to_server if isinstance(message, ReadChunk)]
+    assert first == second
+    chunk = first.chunk._replace(data=b"some ")
+
+    peer.on_local(ChunkRead(SYSTEM_REGION, chunk))
+    peer.on_local(ChunkRead(SYSTEM_REGION, chunk))
+
+    assert peer.turn().to_peers.count(chunk) == 1
+
+
 def test_an_unavailable_snapshot_returns_the_follower_to_probing():
     peer = compacted_leader()
     settle(peer)
