@@ -20,6 +20,7 @@ def handle(job):
 
 if __name__ == "__main__":
     with kvorum.Clerk(sys.argv[1], timeout=60) as db, db.lock("strict"):
+        assert not db.with_codec("json").compare_and_set("number", 1, 2)
         queue = Queue(db, "strict", max_attempts=1)
         queue.put("job")
         with queue.work(handle, processes=True, background=True):

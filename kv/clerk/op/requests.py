@@ -503,7 +503,8 @@ def compare_and_set(
         if expected is None and (codec.empty is not None or codec.empty_bytes is None):
             return Transaction((missing(encoded),), write, ())
         operand = codec.encode(expected)
-        if operand != codec.empty_bytes:
+        # A deferred operand may still be a number, which `python -bb` would refuse to compare.
+        if isinstance(operand, int) or operand != codec.empty_bytes:
             return Transaction((_compare_value(encoded, EQUAL, operand),), write, ())
         # A missing key fails every value compare, so it reaches `otherwise` like an empty value.
         return Transaction((_compare_value(encoded, NOT_EQUAL, operand),), (), write)
