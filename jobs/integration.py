@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import datetime, timedelta
 from functools import cache
+from importlib import import_module
 from os import PathLike
 from pathlib import Path
 from typing import Any
@@ -27,6 +28,7 @@ def is_impossible(db: Clerk[bytes], last_run: datetime, now: datetime) -> bool:
 def needs_extra(name: str) -> Iterator[None]:
     """Explain how to install the modules that the block fails to import."""
     try:
+        import_module(name)  # if all imports are lazy, those in the block fail only later
         yield
     except ModuleNotFoundError as error:
         raise ModuleNotFoundError(

@@ -188,7 +188,9 @@ def test_celery_does_not_reveal_the_password():
 
 
 @pytest.mark.parametrize("extra", ["celery", "apscheduler"])
-def test_a_missing_extra_is_named(extra):
-    program = f"import sys; sys.modules['{extra}'] = None; import kvorum.jobs.{extra}"
-    result = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
+@pytest.mark.parametrize("imports", ["normal", "all"])
+def test_a_missing_extra_is_named(extra, imports):
+    program = f"import sys; sys.modules['{extra}'] = None; __import__('kvorum.jobs.{extra}')"
+    command = [sys.executable, f"-Xlazy_imports={imports}", "-c", program]
+    result = subprocess.run(command, capture_output=True, check=False)
     assert f"pip install 'kvorum[{extra}]'".encode() in result.stderr
