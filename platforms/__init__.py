@@ -14,7 +14,8 @@ preload.py      The modules that the standard library imports on first use.
 preload_tracebacks.py  Those that it imports to format a traceback.
 system.py       Access to the C library and /proc.
 
-Each function tests for the feature that it needs, not for the name of the system. Only this file
+Where possible, a function tests for the feature that it needs. Only the check for Windows below,
+and the counting of a Unix socket's bytes in sockets.py, test the system's name. No other file here
 can be imported on Windows. The package is not called `platform`, because that would hide the
 standard module when launcher.py runs from a checkout.
 """
