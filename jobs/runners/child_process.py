@@ -154,8 +154,8 @@ def _start_guardian() -> subprocess.Popen[bytes]:
 def _start_child(descriptors: list[int], group: int) -> subprocess.Popen[bytes]:
     flags = ["-O"] * sys.flags.optimize + [f"-Xutf8={sys.flags.utf8_mode}"]
     flags += [f"-W{option}" for option in sys.warnoptions]
-    if sys.flags.lazy_imports == 1:  # type: ignore[attr-defined]
-        flags.append("-Xlazy_imports=all")  # the application's modules may not load without it
+    is_all_lazy = sys.flags.lazy_imports == 1  # type: ignore[attr-defined]
+    flags.append("-Xlazy_imports=all" if is_all_lazy else "-Xlazy_imports=normal")
     arguments = [*map(str, descriptors), *map(str, sys.path)]
     command = [str(interpreter()), *flags, "-c", _PROGRAM, *arguments]
     return subprocess.Popen(  # noqa: S603 - our own program
