@@ -12,9 +12,9 @@ docs/reference/api/stability.md says what is stable. The names are imported on f
 
 import sys
 
-# Under `-X lazy_imports=all`, Python would defer the imports that register the commands, and those
-# that must precede a fork. That mode is therefore off until the end of this file, which then loads
-# the whole library.
+# Under `-X lazy_imports=all`, Python would defer the imports that fill the table in kv/commands,
+# and those that must precede a fork. This file therefore turns that mode off, and loads the client
+# and the jobs before it turns the mode on again.
 _is_all_lazy = sys.get_lazy_imports() == "all"
 if _is_all_lazy:
     sys.set_lazy_imports("normal")

@@ -47,7 +47,8 @@ def require_normal_imports() -> None:
     Turning it off here would be too late: in that mode, importing `kvorum` loads ZeroMQ, and a node
     must choose its libsodium first. The variable stays set for the programs that a command starts.
     """
-    if sys.flags.lazy_imports == 1:  # type: ignore[attr-defined]
+    is_all_lazy = sys.flags.lazy_imports == 1  # type: ignore[attr-defined]
+    if is_all_lazy:
         command = [sys.executable, "-Xlazy_imports=normal", __file__, *sys.argv[1:]]
         os.execv(sys.executable, command)  # noqa: S606 - our own interpreter, no shell
 
@@ -101,6 +102,6 @@ def etcd() -> int:
 
 if __name__ == "__main__":
     require_supported_python()
-    require_normal_imports()  # before the import, which would otherwise need the dependencies
+    require_normal_imports()  # or the next line would load packages that only .venv may have
     import_checkout()
     sys.exit(main())

@@ -1,8 +1,8 @@
 """Formats and logs an application's exception, even if Python fails to format it.
 
 To add a hint to a `ModuleNotFoundError`, Python imports the parent package and lists directories.
-That raises if the parent is missing too, or without a free descriptor. `logger.exception` then
-raises as well, which would end the loop that has called the application.
+That search fails if the parent is missing too, or if no descriptor is free. `logger.exception` then
+raises an exception itself, which would end the loop that has called the application.
 """
 
 import logging

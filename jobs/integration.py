@@ -26,7 +26,7 @@ def is_impossible(db: Clerk[bytes], last_run: datetime, now: datetime) -> bool:
 
 @contextmanager
 def needs_extra(name: str) -> Iterator[None]:
-    """Explain how to install the modules that the block fails to import."""
+    """Explain how to install what the block fails to import. `name` is the extra and its module."""
     try:
         import_module(name)  # if all imports are lazy, those in the block fail only later
         yield

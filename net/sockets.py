@@ -67,7 +67,7 @@ _TCP_OPTIONS: dict[zmq.SocketOption, int] = _OPTIONS | {
     zmq.TCP_KEEPALIVE_IDLE: 2,
     zmq.TCP_KEEPALIVE_INTVL: 1,
     zmq.TCP_KEEPALIVE_CNT: 3,
-    zmq.HANDSHAKE_IVL: 6000,  # close connections that do not complete its several round trips
+    zmq.HANDSHAKE_IVL: 6000,  # the limit for a handshake, which takes several round trips
     zmq.HEARTBEAT_IVL: 0,  # ZMTP heartbeats say nothing about Raft, and can abort the receiver
 }
 

@@ -93,7 +93,7 @@ snapshot. That follower can catch up only from the log.
 """
 
 FULL_DISK_BEHIND_BYTES = 16_777_216
-"""How many bytes of entries a leader with a full disk keeps for a follower that lags.
+"""How many bytes of entries a leader with a nearly full disk keeps for a follower that lags.
 
 A follower whose disk has hung still answers heartbeats, so its entries would fill the disk.
 """

@@ -20,10 +20,10 @@ from ..loop import send
 POLL_INTERVAL_S = 1.0
 
 RECONNECT_S = 1.5
-"""A node that has been silent for this long is assumed to be down, and gets a new connection."""
+"""A node that has stopped responding for this long counts as down, and gets a new connection."""
 
 HANDSHAKE_S = CLIENT_HANDSHAKE_MS / 1000
-"""A new connection gets this much longer, because its first status takes five round trips.
+"""Added to `RECONNECT_S` until a connection's first status, which takes five round trips.
 
 A host name with several addresses still moves on to the next one after `RECONNECT_S`.
 """

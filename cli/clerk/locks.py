@@ -72,7 +72,7 @@ def lock(
     COMMAND gets the fencing token in KVORUM_LOCK_TOKEN. If clerk is interrupted, COMMAND gets two
     seconds to exit, and then SIGTERM. Once it has exited after that or after a failure, the same
     applies to the programs that it has left. A lost lock sends SIGTERM to all of them at once, and
-    a second Ctrl-C or SIGTERM, at least a second later, kills them.
+    a second Ctrl-C or SIGTERM, at least one second later, kills them.
 
     Put -- before a COMMAND that has options. Without COMMAND, clerk prints the token and holds the
     lock until Ctrl-C or SIGTERM.

@@ -106,7 +106,7 @@ class AsyncJobAttempt:
         self._free_lease()
 
     def expect_ending(self) -> None:
-        """Keep the handler's return from completing the job, because it means to end the attempt.
+        """Note that the handler is ending the attempt, so that its return will not complete it.
 
         The handler's call may never arrive, as when its writes are invalid or it gets no thread.
         """

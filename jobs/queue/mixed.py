@@ -47,7 +47,7 @@ class MixedJob[V = bytes](Job[V]):
         return self
 
     async def __aexit__(self, _type: object, error: BaseException | None, *_: object) -> None:
-        if error is not None:  # the job must not be completed, even if no thread reports the error
+        if error is not None:  # the attempt must fail even if `on_thread` gets no thread
             self._attempt.expect_ending()
         await on_thread(partial(self.__exit__, _type, error))
 

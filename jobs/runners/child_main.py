@@ -38,7 +38,8 @@ def main(descriptor: int, stack_descriptor: int) -> None:
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
     if isinstance(sys.stdout, io.TextIOWrapper):  # a crash or a kill would lose buffered output
         sys.stdout.reconfigure(line_buffering=True)
-    # Python warns whenever it formats a frame of the main script that `_Loader` has imported.
+    # `spawn.prepare` imports the main script without a spec, so Python warns whenever it formats
+    # one of its frames. With `-W error`, that warning would replace the handler's traceback.
     warnings.filterwarnings("ignore", "Module globals is missing", DeprecationWarning, "linecache")
     # The parent learns of this process's death when the socket closes, so nobody may inherit it.
     connection = socket.socket(fileno=descriptor)

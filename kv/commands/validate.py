@@ -184,7 +184,8 @@ class Validator:
             if opcode in _MEMBER_CHANGES:
                 self.changes_members = True
             self.may_be_internal |= opcode in _MAYBE_INTERNAL
-            space = operation[SPACE]  # or a number, which `python -bb` would refuse to compare
+            # Without a space, this field may be a number, which `python -bb` refuses to compare.
+            space = operation[SPACE]
             if opcode in _AUDITED or (type(space) is bytes and space == USERS):
                 self.is_audited = True
             if opcode in self._above_level_1:

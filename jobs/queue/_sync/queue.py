@@ -221,7 +221,7 @@ class Queue[V = bytes]:
                 and gets a blocking `Job`.
             concurrency: How many jobs may run at the same time.
             grace: After a signal, running jobs get this long to finish, and then go back to the
-                queue. A second signal, at least a second later, ends the grace period.
+                queue. A second signal, at least one second later, ends the grace period.
             background: Return the running worker at once, and leave the signals alone. Use this
                 outside the main thread, which alone can handle them.
             processes: Run the handler in `concurrency` child processes, one job at a time in each.

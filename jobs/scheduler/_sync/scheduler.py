@@ -175,8 +175,8 @@ class Scheduler(ProcessLocal):
         """Wait until the scheduler has stopped, in a process that does nothing but run jobs.
 
         On the main thread, SIGTERM and Ctrl-C stop the scheduler. The runs in progress then get
-        `grace` seconds to finish, after which their attempts are lost. A second signal, at least a
-        second later, ends the grace period.
+        `grace` seconds to finish, after which their attempts are lost. A second signal, at least
+        one second later, ends the grace period.
 
         Returns:
             False if it is still running after `timeout` seconds.

@@ -502,8 +502,8 @@ def compare_and_set(
         write = (Put(encoded, Value(codec.encode(value))),)
         if expected is None and (codec.empty is not None or codec.empty_bytes is None):
             return Transaction((missing(encoded),), write, ())
-        operand = codec.encode(expected)
-        # A deferred operand may still be a number, which `python -bb` would refuse to compare.
+        operand: Any = codec.encode(expected)
+        # `_DEFERRED` leaves a number unencoded, and `python -bb` refuses to compare one with bytes.
         if isinstance(operand, int) or operand != codec.empty_bytes:
             return Transaction((_compare_value(encoded, EQUAL, operand),), write, ())
         # A missing key fails every value compare, so it reaches `otherwise` like an empty value.
