@@ -11,6 +11,7 @@ import signal
 import socket
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
@@ -227,14 +228,18 @@ class KvorumScheduler(Scheduler):
 
 @contextmanager
 def _deferred_shutdown() -> Iterator[None]:
-    """Delay SIGTERM and SIGINT until the block ends, or a second request to stop arrives.
+    """Delay SIGTERM and SIGINT until the block ends, or the same signal requests a stop again.
 
     Celery exits from inside its signal handler, which would lose a claimed but unsent firing.
+
+    Each kind of signal is counted separately. Ctrl-C does not end the beat of `celery worker -B`,
+    so the worker follows it with SIGTERM, which must not be ignored as a repeat.
     """
-    requests = StopRequests()
+    requests_by_signal: dict[int, StopRequests] = defaultdict(StopRequests)
     deferred = []
 
     def defer(number: int, _frame: object) -> None:
+        requests = requests_by_signal[number]
         if not requests.accept_signal():
             return
         if requests.count == 1:

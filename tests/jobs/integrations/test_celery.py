@@ -4,6 +4,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import ExitStack
 from datetime import datetime, timedelta
 from unittest.mock import Mock
 
@@ -174,6 +175,28 @@ def test_an_interrupt_waits_until_a_claimed_firing_is_sent(db, monkeypatch, sign
     finally:
         signal.signal(signal.SIGTERM, previous)
     assert sent == expected
+
+
+@pytest.mark.parametrize("sigterm_at", [0.2, 2])
+def test_the_sigterm_that_a_worker_sends_after_ctrl_c_is_delivered_too(db, monkeypatch, sigterm_at):
+    """Celery's handler for SIGINT does not end a beat that is embedded in a worker."""
+    events = []
+    monkeypatch.setattr("kvorum.platforms.signals.monotonic", Mock(side_effect=[0, sigterm_at]))
+    numbers = signal.SIGINT, signal.SIGTERM
+
+    def send(name, *_args: object, **_options: object):
+        for number in numbers:
+            signal.raise_signal(number)
+        events.append(name)
+
+    beat = Beat(db)
+    beat.send_task.side_effect = send
+    with ExitStack() as stack:
+        for number in numbers:
+            previous = signal.signal(number, lambda received, _: events.append(received))
+            stack.callback(signal.signal, number, previous)
+        beat.sent_at(HOUR_LATER)
+    assert events == ["report", signal.SIGINT, signal.SIGTERM]
 
 
 def test_invalid_settings_fail_at_once():
