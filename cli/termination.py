@@ -2,9 +2,11 @@
 
 import signal
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from types import FrameType
+from typing import Any
+lazy import asyncio
 
 from ..platforms.signals import StopRequests, Terminated, stop_signals, termination_signals
 from .output import warn
@@ -87,3 +89,33 @@ def if_interrupted(advice: str) -> Iterator[None]:
             with suppress(OSError):  # the terminal may be gone
                 warn(f"interrupted: {advice}")
             raise
+
+
+def run_cancellable[T](coroutine: Coroutine[Any, Any, T]) -> T:
+    """Like `asyncio.run`, for a command that uses `if_interrupted`.
+
+    A request to stop cancels the task, and its `KeyboardInterrupt` is raised once the task has
+    ended. Raised inside the task, it could leave a ZeroMQ socket open, which would block the exit.
+
+    Like `asyncio.run`, this then waits for the threads that the task has started. A second request
+    ends that wait.
+    """
+    handlers: dict[int, Any] = {each: signal.getsignal(each) for each in _interrupting_signals()}
+    interrupts: list[KeyboardInterrupt] = []
+
+    def cancel(number: int, frame: FrameType | None) -> None:
+        try:
+            handlers[number](number, frame)  # raises unless the signal is only a repeat
+        except KeyboardInterrupt as interrupt:
+            interrupts.append(interrupt)
+            loop.call_soon_threadsafe(task.cancel)
+
+    with asyncio.Runner() as runner:
+        loop = runner.get_loop()
+        task = loop.create_task(coroutine)
+        try:
+            with _handling(_interrupting_signals(), cancel):
+                return loop.run_until_complete(task)
+        finally:
+            if interrupts:  # even if the task has finished before it could be cancelled
+                raise interrupts[0]

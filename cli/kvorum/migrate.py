@@ -1,6 +1,5 @@
 """`kvorum etcd import` and `kvorum etcd export`."""
 
-import asyncio
 import shutil
 import time
 from collections.abc import Callable
@@ -23,7 +22,7 @@ from ..files import FILE, atomic_output, is_standard_output
 from ..options import ConnectionOptions, connection_options, destination_options, prompt_password
 from ..output import report, warn
 from ..progress import spinner, status_bar
-from ..termination import if_interrupted
+from ..termination import if_interrupted, run_cancellable
 from .connection import client_target
 from .selection import cluster_options, require_etcd_extra
 
@@ -201,7 +200,7 @@ def export(selector: Selector, connection: ConnectionOptions, path: Path) -> Non
     require_etcd_extra()
     target = client_target(selector, connection)
     with atomic_output(path) as output, TemporaryFile() as file, spinner("exporting"):
-        revision, warnings, left_out = asyncio.run(_export(target, file))
+        revision, warnings, left_out = run_cancellable(_export(target, file))
         shutil.copyfileobj(file, output)
         file.seek(0)
         output.write(file_digest(file, "sha256").digest())

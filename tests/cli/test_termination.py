@@ -1,5 +1,6 @@
 """Commands treat SIGHUP like SIGTERM, and say what they leave unfinished."""
 
+import asyncio
 import re
 import signal
 from unittest.mock import Mock
@@ -7,10 +8,11 @@ from unittest.mock import Mock
 import click
 import pytest
 
-from kvorum.cli.termination import if_interrupted, merging_repeated_signals
+from kvorum.cli.termination import if_interrupted, merging_repeated_signals, run_cancellable
 from kvorum.platforms.signals import Terminated
 from tests import ROOT
 from tests.rules.packages import files
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.mark.usefixtures("default_signals")
@@ -91,6 +93,45 @@ def test_merging_signals_leaves_an_ignored_one_ignored(number):
     signal.signal(number, signal.SIG_IGN)
     with merging_repeated_signals():
         assert raised_by(number) is None
+
+
+@pytest.mark.usefixtures("default_signals")
+@pytest.mark.parametrize(
+    ("second_signal_at", "expected"),
+    [
+        pytest.param(0.2, ["work", "cleanup"], id="forwarded by uv"),
+        pytest.param(1, ["work"], id="a second request"),
+    ],
+)
+def test_each_request_to_stop_cancels_a_task(monkeypatch, second_signal_at, expected):
+    monkeypatch.setattr(
+        "kvorum.platforms.signals.monotonic", Mock(side_effect=[0, second_signal_at])
+    )
+    steps = []
+
+    async def work():
+        signal.raise_signal(signal.SIGTERM)
+        steps.append("work")
+        try:
+            await asyncio.sleep(DEADLINE_S)
+        except asyncio.CancelledError:
+            signal.raise_signal(signal.SIGTERM)
+            await asyncio.sleep(0)
+            steps.append("cleanup")
+            raise
+
+    with pytest.raises(Terminated), merging_repeated_signals():
+        run_cancellable(work())
+    assert steps == expected
+
+
+@pytest.mark.usefixtures("default_signals")
+def test_a_request_to_stop_counts_although_the_task_finishes_first():
+    async def work():
+        signal.raise_signal(signal.SIGINT)
+
+    with pytest.raises(KeyboardInterrupt), merging_repeated_signals():
+        run_cancellable(work())
 
 
 def test_no_command_chooses_its_own_termination_signals():
