@@ -25,7 +25,9 @@ def log_error(logger: logging.Logger, error: BaseException, template: str, *args
         details = _format_plainly(error, has_frames=True)
         logger.error(template + "\n%s", *args, details, stacklevel=2)  # noqa: G003, TRY400
     else:
-        logger.error(template, *args, exc_info=error, stacklevel=2)
+        # `logging` would ignore a falsy exception, such as one whose `__len__` is 0.
+        exc_info = type(error), error, error.__traceback__
+        logger.error(template, *args, exc_info=exc_info, stacklevel=2)
 
 
 def _format_plainly(error: BaseException, *, has_frames: bool) -> str:

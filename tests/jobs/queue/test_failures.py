@@ -34,6 +34,21 @@ def test_a_worker_logs_errors_that_python_cannot_format(clerk, caplog):
     assert all("missing.package" in message for message in caplog.messages)
 
 
+def test_a_worker_logs_the_traceback_of_a_falsy_exception(clerk, caplog):
+    class ValidationError(Exception):
+        def __len__(self) -> int:
+            return 0
+
+    def validate(_job):
+        raise ValidationError
+
+    queue = Queue(clerk, "falsy", max_attempts=1)
+    queue.put("job")
+    with queue.work(validate, background=True):
+        until(lambda: queue.counts().dead)
+    assert "in validate" in caplog.text
+
+
 def test_the_log_names_the_queue_and_the_dead_letter(clerk, caplog):
     def handle(job):
         with job:
