@@ -17,7 +17,8 @@ from ..errors import ClerkClosed, InternalError, NotApplied, PermissionDenied, W
 from ..procedures import ClientProcedure, call, call_all, current_transport
 from ..target import TIMEOUT_S
 
-STATUS_TIMEOUT_S = 1.0
+STATUS_TIMEOUT_S = 1.5
+"""Like `UNREACHABLE_S`, this allows for one lost SYN packet."""
 
 DEFRAGMENT_TIMEOUT_S = 3_600.0
 

@@ -33,8 +33,11 @@ from .outcomes import NEVER, Completion, Failed, Ok, Token, rejected
 RETRY_S = 0.05
 """How long to wait before resending to a node that was unreachable."""
 
-UNREACHABLE_S = 1.0
-"""A survey of several nodes waits only this long for one that cannot be connected to."""
+UNREACHABLE_S = 1.5
+"""A survey of several nodes waits only this long for one that cannot be connected to.
+
+This allows for one lost SYN packet, which the kernel resends after a second.
+"""
 
 CHECK_S = 0.1
 """How often the transport checks its connections while a request is pending."""

@@ -1,6 +1,7 @@
 """How the monitor follows a cluster's members, and tells slow nodes from dead ones."""
 
-from unittest.mock import patch
+from contextlib import closing
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -10,6 +11,7 @@ from kvorum.actors.clerk.poller import (
     SLOW_MEMORY_S,
     FailureDetector,
     NodeReport,
+    StatusPoller,
     rates_between,
 )
 from kvorum.client.admin import monitor as monitor_module
@@ -35,6 +37,17 @@ def test_a_slow_node_stays_up_until_it_is_silent_for_much_longer():
     assert not detector.is_down(now + 60)  # nobody has asked
     detector.on_request(now)
     assert detector.is_down(now + 1.1 * SILENCE_S_MIN)
+
+
+def test_a_node_is_not_overdue_before_a_lost_syn_has_been_resent(monkeypatch):
+    clock = Mock(return_value=0)
+    monkeypatch.setattr("kvorum.actors.clerk.poller.monotonic", clock)
+    with closing(StatusPoller({"node1": "127.0.0.1:1"}, interval_s=1, timeout_s=5)) as poller:
+        poller.turn()
+        clock.return_value = 1.4  # the kernel resends it after a second, and a handshake follows
+        assert not poller.is_overdue("node1")
+        clock.return_value = 1.5
+        assert poller.is_overdue("node1")
 
 
 def test_rates_come_from_counter_deltas_and_reset_on_restart():

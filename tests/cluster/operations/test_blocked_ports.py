@@ -6,6 +6,7 @@ import select
 import signal
 import socket
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
@@ -81,6 +82,29 @@ def test_a_follower_notices_a_firewall_that_drops_only_new_connections(tmp_path)
             assert GAUGE + "0" in metrics(site, follower)
 
         until(lambda: GAUGE + "1" in metrics(site, follower))
+
+
+@contextmanager
+def losing_one_syn(port: int) -> Iterator[None]:
+    started = time.monotonic()
+    with blocked(port, "tcp flags syn quota until 61 bytes"):  # a SYN has 60 bytes
+        yield
+    assert time.monotonic() - started >= 1, "the kernel did not have to resend the SYN"
+
+
+@pytest.mark.serial
+@needs_program("nft")
+def test_one_lost_syn_does_not_hide_a_node(tmp_path):
+    with private_network(tmp_path), closing(Deployment(tmp_path)) as site:
+        site.configure(1)
+        site.run("key", "create")
+        with site.unsupervised(["node1"]):
+            site.run("bootstrap", "--timeout", "120")
+
+            with losing_one_syn(site.base_port + 1):
+                assert leader_of(site)["name"] == "node1"
+            with losing_one_syn(site.base_port + 1), site.clerk() as clerk:
+                assert clerk.admin.leader() == "node1"
 
 
 def test_a_follower_stops_dialling_a_former_leader(tmp_path):
