@@ -1,6 +1,6 @@
 # An image with the kvorum and clerk commands: docker build -f deploy/Dockerfile -t kvorum .
 # Unlike the slim image, the full one has git, from which the version is derived.
-FROM python:3.15 AS build
+FROM python:3.15-trixie AS build
 COPY . /src
 # The release workflow names the wheel that it publishes, such as dist/kvorum-0.1.0-py3-none-any.whl.
 ARG PACKAGE=.
@@ -8,12 +8,16 @@ ARG PACKAGE=.
 # hadolint ignore=DL3013
 RUN python -m venv /opt/kvorum && /opt/kvorum/bin/pip install --no-cache-dir "/src/${PACKAGE}[cloud,etcd]"
 
-FROM python:3.15-slim
+# Both stages name Debian's release, because a later one has no libsodium23.
+FROM python:3.15-slim-trixie
 # Buckets need the certificates. Some Xeons run faster with this libsodium than with pyzmq's.
 # hadolint ignore=DL3008
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates libsodium23 \
     && rm -rf /var/lib/apt/lists/*
+# The base image has no bytecode for the standard library, and our user cannot write any. Every
+# health check would therefore compile its imports again.
+RUN python -m compileall -q "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=build /opt/kvorum /opt/kvorum
 # A new named volume takes its owner and mode from the directory that it is mounted on.
 RUN groupadd --gid 7101 kvorum \
