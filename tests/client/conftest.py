@@ -30,6 +30,22 @@ def clerk(cluster: Cluster):
         yield instance
 
 
+@pytest.fixture
+def private_cluster():
+    """A cluster for one test that expects exact revisions.
+
+    On the shared cluster, a key of an earlier test may expire at any time, which takes a revision.
+    """
+    with Cluster(nodes=1) as instance:
+        yield instance
+
+
+@pytest.fixture
+def private_clerk(private_cluster: Cluster):
+    with Clerk(private_cluster.endpoints, timeout=30) as instance:
+        yield instance
+
+
 def results_kept(core: ClerkCore) -> tuple[BatchResult, ...]:
     """Return the unacknowledged results that the node keeps for this client."""
     session = core.session().id

@@ -38,8 +38,8 @@ def test_appends_from_many_tasks_are_applied_once_and_in_order(cluster):
         assert positions == sorted(positions)
 
 
-async def test_basic_methods_work(cluster):
-    async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
+async def test_basic_methods_work(private_cluster):
+    async with AsyncClerk(private_cluster.endpoints, timeout=30) as clerk:
         revision = await clerk.put("basic", "a")
         assert await clerk.append("basic", b"b") == revision + 1 == clerk.revision
         assert await clerk.get("basic") == await clerk.get("basic", consistency="stale") == b"ab"
@@ -56,8 +56,8 @@ async def test_basic_methods_work(cluster):
             await clerk.put("basic", bytes(1_600_000))
 
 
-async def test_transactions_batches_and_previous_items_work(cluster):
-    async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
+async def test_transactions_batches_and_previous_items_work(private_cluster):
+    async with AsyncClerk(private_cluster.endpoints, timeout=30) as clerk:
         before = assert_type(await clerk.put("more", "1", previous=True), Item | None)
         assert before is None
         outcome = await clerk.txn(when=[op.value("more") == "1"], then=[op.increment("more")])

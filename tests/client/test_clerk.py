@@ -63,14 +63,14 @@ def test_lookup_returns_the_revisions_of_a_key(clerk):
     assert clerk.lookup("never-there") is None
 
 
-def test_a_write_can_return_the_previous_item(clerk: Clerk):
-    create_revision = assert_type(clerk.put("replaced", "1"), int)
-    before = assert_type(clerk.increment("replaced", 2, previous=True), Item | None)
-    after = clerk.submit(op.previous(op.delete("replaced")))
+def test_a_write_can_return_the_previous_item(private_clerk: Clerk):
+    create_revision = assert_type(private_clerk.put("replaced", "1"), int)
+    before = assert_type(private_clerk.increment("replaced", 2, previous=True), Item | None)
+    after = private_clerk.submit(op.previous(op.delete("replaced")))
 
     assert before == Item(b"replaced", b"1", 1, create_revision, create_revision)
     assert after.result() == Item(b"replaced", b"3", 2, create_revision, create_revision + 1)
-    assert clerk.put("replaced", "4", previous=True) is None
+    assert private_clerk.put("replaced", "4", previous=True) is None
 
 
 def test_a_batch_larger_than_the_window_returns_all_results_in_order(clerk, monkeypatch):
@@ -125,13 +125,15 @@ def test_an_invalid_argument_fails_only_its_own_call(clerk):
     clerk.put("after all", "v")
 
 
-def test_submitted_writes_are_applied_in_order(clerk):
-    writes = [clerk.submit(op.append("futures", f"{number},")) for number in range(200)]
+def test_submitted_writes_are_applied_in_order(private_clerk):
+    writes = [private_clerk.submit(op.append("futures", f"{number},")) for number in range(200)]
     revisions = [write.result() for write in writes]
     assert revisions == list(range(revisions[0], revisions[0] + 200))
 
-    assert clerk.submit(op.get("futures")).result() == b"".join(b"%d," % n for n in range(200))
-    assert clerk.submit(op.lookup("futures-missing")).result() is None
+    assert private_clerk.submit(op.get("futures")).result() == b"".join(
+        b"%d," % n for n in range(200)
+    )
+    assert private_clerk.submit(op.lookup("futures-missing")).result() is None
     assert not writes[0].cancel()
 
 
@@ -420,13 +422,13 @@ def test_the_thread_stops_when_an_unclosed_clerk_is_garbage_collected(cluster):
     assert not thread.is_alive()
 
 
-def test_a_write_returns_its_revision(clerk):
-    first = clerk.put("revisions", "a")
+def test_a_write_returns_its_revision(private_clerk):
+    first = private_clerk.put("revisions", "a")
 
-    assert clerk.append("revisions", "b") == first + 1
-    with clerk.pipeline() as pipeline:
+    assert private_clerk.append("revisions", "b") == first + 1
+    with private_clerk.pipeline() as pipeline:
         last = [pipeline.submit(op.put("revisions", "c")) for _ in range(3)][-1]
-    assert last.result() == clerk.revision == first + 4
+    assert last.result() == private_clerk.revision == first + 4
 
 
 def test_an_idle_clerk_acknowledges_its_results(clerk):
@@ -604,10 +606,10 @@ def test_a_lost_lease_is_logged(clerk, caplog):
         lease.check()
 
 
-def test_several_keys_are_deleted_in_one_revision(clerk):
-    revision = clerk.put_many({"several/a": "", "several/b": ""})
-    assert clerk.delete("several/a", "several/b", "several/a", "several/missing") == 2
-    assert clerk.delete_many([]) == 0 and clerk.revision == revision + 1
+def test_several_keys_are_deleted_in_one_revision(private_clerk):
+    revision = private_clerk.put_many({"several/a": "", "several/b": ""})
+    assert private_clerk.delete("several/a", "several/b", "several/a", "several/missing") == 2
+    assert private_clerk.delete_many([]) == 0 and private_clerk.revision == revision + 1
 
 
 def test_get_renews_the_ttl_of_an_existing_key_only(clerk):
@@ -625,5 +627,8 @@ def test_a_write_sees_when_it_was_logged_and_a_read_cannot_write(clerk):
         clerk.call(op.txn(then=[op.delete("k")], consistency="stale"))
 
 
-def test_a_write_returns_the_revision_only_if_its_command_declares_that(clerk):
-    assert clerk.batch([op.put("k", "v"), op.Request(Noop())]) == [clerk.revision, None]
+def test_a_write_returns_the_revision_only_if_its_command_declares_that(private_clerk):
+    assert private_clerk.batch([op.put("k", "v"), op.Request(Noop())]) == [
+        private_clerk.revision,
+        None,
+    ]

@@ -132,8 +132,8 @@ def test_an_elections_own_value_is_not_taken_for_a_stray_key(space):
 
 
 def test_an_undecodable_event_loses_no_other_in_its_batch(space):
-    space.txn(then=[op.put("a", "1"), op.put("b", "{"), op.put("c", "3")])
-    with space.with_codec("json").watch(after=space.revision - 1) as watch:
+    revision, *_ = space.txn(then=[op.put("a", "1"), op.put("b", "{"), op.put("c", "3")]).results
+    with space.with_codec("json").watch(after=revision - 1) as watch:
         assert [event.value for event in watch.poll_batch(30)] == [1]
         with pytest.raises(DecodeError):
             watch.poll_batch(30)

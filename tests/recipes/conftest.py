@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.client.conftest import private_clerk, private_cluster  # noqa: F401
 from tests.recipes.fixtures import _tasks, clerk, cluster, pytest_generate_tests, run  # noqa: F401
 
 

@@ -399,13 +399,13 @@ def test_acquire_without_blocking_returns_a_token_or_zero(clerk):
 
 
 @pytest.mark.parametrize("recipe", RECIPES.values(), ids=RECIPES)
-def test_a_failed_try_writes_nothing_that_could_be_in_the_way_of_another(clerk, recipe):
-    with recipe(clerk, "tried") as holder:
-        assert not recipe(clerk, "tried").acquire(blocking=False)
+def test_a_failed_try_writes_nothing_that_could_be_in_the_way_of_another(private_clerk, recipe):
+    with recipe(private_clerk, "tried") as holder:
+        assert not recipe(private_clerk, "tried").acquire(blocking=False)
         with pytest.raises(LockTimeout):
-            recipe(clerk, "tried").acquire(timeout=0)
+            recipe(private_clerk, "tried").acquire(timeout=0)
 
-        assert clerk.put("tried-next", "") == holder.token + 1
+        assert private_clerk.put("tried-next", "") == holder.token + 1
 
 
 @pytest.mark.parametrize("expiries", [1, 2])

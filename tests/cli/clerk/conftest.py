@@ -1,24 +1,31 @@
 """Fixtures for running the `clerk` command against a one-node cluster."""
 
 import io
+from functools import partial
 
 import pytest
 
 from kvorum.cli.clerk.main import main
-from tests.client.conftest import clerk, cluster
+from tests.client.conftest import clerk, cluster, private_cluster
 
-__all__ = ["clerk", "cluster"]
+__all__ = ["clerk", "cluster", "private_cluster"]
 
 
 @pytest.fixture
 def run(cluster, capfdbinary):
     """Run a command line, and return its exit code, standard output and standard error."""
+    return partial(_run, cluster, capfdbinary)
 
-    def run(*words: str):
-        code = main(["--endpoints", ",".join(cluster.endpoints), "--timeout", "30", *words])
-        return (code, *capfdbinary.readouterr())
 
-    return run
+@pytest.fixture
+def private_run(private_cluster, capfdbinary):
+    """Like `run`, but against the `private_cluster`."""
+    return partial(_run, private_cluster, capfdbinary)
+
+
+def _run(cluster, capfdbinary, *words: str):
+    code = main(["--endpoints", ",".join(cluster.endpoints), "--timeout", "30", *words])
+    return (code, *capfdbinary.readouterr())
 
 
 @pytest.fixture

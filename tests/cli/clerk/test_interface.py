@@ -91,9 +91,9 @@ def test_a_command_of_another_tool_gets_a_suggestion(guess, suggestion, capsys):
     assert f"Did you mean '{suggestion}'?" in capsys.readouterr().err
 
 
-def test_write_out_json_is_the_same_as_json(run):
-    assert run("-w", "json", "get", "none") == run("get", "none", "--json")
-    assert json.loads(run("put", "", "v", "--write-out=json")[1])["done"] is False
+def test_write_out_json_is_the_same_as_json(private_run):
+    assert private_run("-w", "json", "get", "none") == private_run("get", "none", "--json")
+    assert json.loads(private_run("put", "", "v", "--write-out=json")[1])["done"] is False
 
 
 def test_unknown_outcome_exits_with_3(run, monkeypatch):
@@ -180,8 +180,8 @@ def test_missing_terminal_is_reported_instead_of_prompting(run, monkeypatch):
 def test_administrative_commands_reach_the_cluster(run, clerk):
     assert run("move-leader", "1")[0] == ExitCode.OK
     revision = clerk.put("compacted", "1")
-    clerk.put("compacted", "2")
-    assert run("compaction", str(revision + 1))[0] == ExitCode.OK
+    later = clerk.put("compacted", "2")
+    assert run("compaction", str(later))[0] == ExitCode.OK
     assert run("get", "compacted", "--rev", str(revision))[0] == ExitCode.FAILED
 
 

@@ -37,26 +37,26 @@ def test_missing_key_has_its_own_exit_code(run):
     assert run("get", "cli-empty") == (ExitCode.OK, b"", b"")
 
 
-def test_json_has_the_value_and_the_revision(run):
+def test_json_has_the_value_and_the_revision(private_run):
     revisions = []
     for command in ("put", "append"):
-        code, output, _ = run("--json", command, "cli-json", "x")
+        code, output, _ = private_run("--json", command, "cli-json", "x")
         fields = json.loads(output)
         revisions.append(fields.pop("revision"))
         assert (code, fields) == (ExitCode.OK, {"key": "cli-json", "ok": True})
     assert revisions[1] == revisions[0] + 1 > 1
-    _, output, _ = run("--json", "get", "cli-json")
+    _, output, _ = private_run("--json", "get", "cli-json")
     assert json.loads(output) == {"key": "cli-json", "value": "xx", "revision": revisions[1]}
-    run("put", "cli-json", "\udcff")
+    private_run("put", "cli-json", "\udcff")
     now = {"revision": revisions[1] + 1}
-    _, output, _ = run("--json", "get", "cli-json")
+    _, output, _ = private_run("--json", "get", "cli-json")
     assert json.loads(output) == {"key": "cli-json", "value_base64": "/w=="} | now
-    code, output, _ = run("get", "cli-json-missing", "--json")
+    code, output, _ = private_run("get", "cli-json-missing", "--json")
     assert (code, json.loads(output)) == (
         ExitCode.NOT_FOUND,
         {"key": "cli-json-missing", "value": None} | now,
     )
-    assert json.loads(run("count", "cli-json", "--json")[1]) == {"count": 1} | now
+    assert json.loads(private_run("count", "cli-json", "--json")[1]) == {"count": 1} | now
 
 
 def test_range_can_be_sorted(run, stdin):

@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from kvorum import op
 from kvorum.cli.output import ExitCode
 from tests.support.waiting import DEADLINE_S
 
@@ -89,8 +90,8 @@ def test_terminal_output_is_escaped_and_truncated(start, clerk):
 def test_exec_runs_for_each_event_until_it_fails(run, clerk):
     first = clerk.put("watch-d", "old")
     clerk.put("watch-d2", "not watched, since there is no --prefix")
-    clerk.put("watch-d", "a\0b")
-    clerk.delete("watch-d")
+    second = clerk.put("watch-d", "a\0b")
+    third, _ = clerk.call(op.with_revision(op.delete("watch-d")))
     command = (
         'echo "$KVORUM_EVENT $KVORUM_KEY $KVORUM_REVISION'
         ' ${KVORUM_VALUE-none} ${KVORUM_PREVIOUS-none}" $(tr "\\0" 0); test $KVORUM_EVENT = put'
@@ -100,10 +101,10 @@ def test_exec_runs_for_each_event_until_it_fails(run, clerk):
     )
     assert output.decode().splitlines() == [
         f"put watch-d {first} old none old",
-        f"put watch-d {first + 2} none old a0b",  # a variable cannot contain a zero byte
-        f"delete watch-d {first + 3} none none",
+        f"put watch-d {second} none old a0b",  # a variable cannot contain a zero byte
+        f"delete watch-d {third} none none",
     ]
-    hint = f"revision {first + 3}; resume with --rev {first + 3}\n"
+    hint = f"revision {third}; resume with --rev {third}\n"
     assert (code, error.decode()) == (
         ExitCode.FAILED,
         f"clerk: the command exited with code 1 at {hint}",
