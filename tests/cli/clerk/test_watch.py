@@ -37,9 +37,9 @@ def test_each_event_is_one_line_until_ctrl_c(start, clerk):
     watch = start("--prefix", "watch-a/", "--rev", str(revision))
     assert watch.stdout.readline() == b"%d\tput\twatch-a/1\tred\n" % revision
 
-    clerk.delete("watch-a/1")
+    deleted_at, _ = clerk.call(op.with_revision(op.delete("watch-a/1")))
 
-    assert watch.stdout.readline() == b"%d\tdelete\twatch-a/1\t\n" % (revision + 1)
+    assert watch.stdout.readline() == b"%d\tdelete\twatch-a/1\t\n" % deleted_at
     watch.send_signal(signal.SIGINT)
     assert (watch.wait(DEADLINE_S), watch.stderr.read()) == (ExitCode.INTERRUPTED, b"")
 
