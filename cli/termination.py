@@ -94,11 +94,12 @@ def if_interrupted(advice: str) -> Iterator[None]:
 def run_cancellable[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Like `asyncio.run`, for a command that uses `if_interrupted`.
 
-    A request to stop cancels the task, and its `KeyboardInterrupt` is raised once the task has
-    ended. Raised inside the task, it could leave a ZeroMQ socket open, which would block the exit.
+    Each request to stop, as `StopRequests` counts them, cancels the task. `KeyboardInterrupt` is
+    raised only once the task has ended. If it were raised inside the task, it could leave a ZeroMQ
+    socket open, which would block the exit.
 
-    Like `asyncio.run`, this then waits for the threads that the task has started. A second request
-    ends that wait.
+    The threads that the task has started are not interrupted. This waits for them, unless another
+    request to stop arrives meanwhile.
     """
     handlers: dict[int, Any] = {each: signal.getsignal(each) for each in _interrupting_signals()}
     interrupts: list[KeyboardInterrupt] = []

@@ -10,8 +10,8 @@ monitoring/ reads their state. They share common.py, error_text.py, reads.py and
 the client, `make generate` writes the blocking twins in the _sync/ directories.
 
 celery.py and apscheduler/ keep those libraries' schedules in Kvorum, and share integration.py. Each
-needs the extra of the same name. They reach the cluster only through the public client, but use
-internal helpers for logging, signals and threads.
+needs the extra of the same name. These two integrations reach the cluster only through the public
+client, but use internal helpers for logging, signals and threads.
 """
 
 from ..platforms import check_platform

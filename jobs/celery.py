@@ -228,12 +228,12 @@ class KvorumScheduler(Scheduler):
 
 @contextmanager
 def _deferred_shutdown() -> Iterator[None]:
-    """Delay SIGTERM and SIGINT until the block ends, or the same signal requests a stop again.
+    """Delay SIGTERM and SIGINT until the block ends, or one is repeated after a second or more.
 
     Celery exits from inside its signal handler, which would lose a claimed but unsent firing.
 
-    Each kind of signal is counted separately. Ctrl-C does not end the beat of `celery worker -B`,
-    so the worker follows it with SIGTERM, which must not be ignored as a repeat.
+    Each kind of signal is counted separately. Ctrl-C does not end the beat process that is embedded
+    in `celery worker -B`. The worker then sends it SIGTERM, which must not be ignored as a repeat.
     """
     requests_by_signal: dict[int, StopRequests] = defaultdict(StopRequests)
     deferred = []
