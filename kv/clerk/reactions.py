@@ -49,6 +49,8 @@ RULES: dict[int, Rule] = {
     ErrorCode.PERMISSION_DENIED: Rule(Reaction.FAIL_WRITE, is_certain=True),
     ErrorCode.QUOTA_EXCEEDED: Rule(Reaction.FAIL_WRITE, is_certain=True),
     ErrorCode.SPACE_QUOTA_EXCEEDED: Rule(Reaction.FAIL_WRITE, is_certain=True),
+    # Backing off would hold up the Finish commands behind a refused Prepare, and so keep locks.
+    ErrorCode.SHARE_EXCEEDED: Rule(Reaction.FAIL_WRITE, is_certain=True),
     ErrorCode.WRONG_REGION: Rule(Reaction.FAIL_WRITE, is_certain=True),
     ErrorCode.CROSS_SHARD: Rule(Reaction.FAIL_WRITE, is_certain=True),
     ErrorCode.LEASE_NOT_PINNED: Rule(Reaction.FAIL_WRITE, is_certain=True),

@@ -29,7 +29,7 @@ from ..region.region import Region
 from ..region.replica import Replica
 from ..region.shared import Limits, SystemReplica
 from ..state import restores
-from ..state.sharded.two_phase_checks import limit_lock, other_regions_error
+from ..state.sharded.two_phase_checks import is_lock_forbidden, limit_lock, other_regions_error
 from .logins import Logins
 from .rate_limiter import RateLimiter
 
@@ -96,8 +96,12 @@ class Admission:
         if is_closed and user is None and restores.needs_login(system, session, operations):
             self._refuse_write(replica, client, request, 0, ErrorCode.UNAUTHENTICATED)
             return None
-        if user and operations and operations[0][OPCODE] == _PREPARE:
-            guard = self._system.machine.auth.guard(user)
+        if operations and operations[0][OPCODE] == _PREPARE:
+            if self._is_penalized(replica, client, user, request):
+                self._refuse_write(replica, client, request, 0, ErrorCode.SHARE_EXCEEDED)
+                self.valid_writes += 1  # or a clerk's retries would count as a flood
+                return None
+            guard = system.auth.guard(user)
             operations = (limit_lock(operations[0], guard), *operations[1:])
         frame_bytes = size
         size += len(user or b"")  # the log entry includes the user's name
@@ -248,6 +252,22 @@ class Admission:
         if code is ErrorCode.PERMISSION_DENIED and may_be_outdated:
             return ErrorCode.OVERLOADED
         return code
+
+    def _is_penalized(
+        self, replica: Replica, client: bytes, user: bytes | None, request: WriteRequest
+    ) -> bool:
+        """Return whether to refuse a Prepare, because its account's locks have delayed others."""
+        machine = replica.machine
+        session = machine.sessions.get(request.session)
+        if session is not None and request.first_sequence <= session.last_sequence:
+            return False  # it has been applied, and the client needs the result
+        if session is None and user is None:
+            account = client  # its OpenSession may not have been applied yet
+        else:
+            # Without a login, this is the connection that opened the session, not the present one.
+            account = machine.sessions.account_of(request.session, user)
+        guard = self._system.machine.auth.guard(user)
+        return is_lock_forbidden(request.operations[0], account, guard, machine, replica.now_ms)
 
     def _refuse_write(
         self, replica: Replica, client: bytes, request: WriteRequest, index: int, code: ErrorCode

@@ -103,11 +103,9 @@ def simulated_states() -> Iterator[Any]:
             RegionSimulation(seed, Transcript()).run()
     yield from map(CODECS["state"].decode, found)
     meta = next(each for each in map(decode_meta, found) if each.transactions)
-    bans = ((b"ann", ((((b"a", b"b"),), (), False), 5)),)  # the simulation has none of these
-    meta = meta._replace(
+    meta = meta._replace(  # the simulation has none of these
         zones={4: "eu-1a"},
         alarms=(QUOTA_ALARM,),
-        transactions=(*meta.transactions[:-1], bans),
         headroom=(True, ((b"row", Allocation(1, 2, 3, b"ann")),)),
     )
     yield CODECS["state"].decode(encode_meta(meta))

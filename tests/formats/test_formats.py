@@ -19,6 +19,7 @@ from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.messages import client_codec, codec
 from kvorum.messages.client import Counters
 from kvorum.messages.errors import ErrorCode
+from kvorum.messages.meta import decode_meta, encode_meta
 from kvorum.messages.payload import LogRequest
 from kvorum.messages.peer import Membership, Snapshot
 from kvorum.net.keys import read_key
@@ -57,6 +58,16 @@ def test_records_keep_their_meaning_and_their_bytes(level, kind):
             fields = msgpack.unpackb(encoded)
             encoded = msgpack.packb(without_appended(fields, msgpack.unpackb(bytes.fromhex(data))))
         assert encoded.hex() == data
+
+
+def test_a_state_with_a_ban_from_before_the_first_release_loads():
+    sample = next(data for kind, data, _ in records_of(LEVELS[0]) if kind == "state")
+    meta = decode_meta(bytes.fromhex(sample))
+    ban = b"ann", ((((b"a", b"b"),), (), False), 5)
+    tables = (7, 5, 0, (), (), (), (), ())
+    stored = encode_meta(meta._replace(transactions=(*tables, (ban,))))
+
+    assert CODECS["state"].decode(stored).meta.transactions == (*tables, ())
 
 
 def without_appended(value: object, sample: object) -> object:

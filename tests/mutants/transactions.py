@@ -4,6 +4,10 @@ from tests.mutants.mutant import Mutant
 
 TESTS = "tests/sim/test_transactions.py::"
 STATE = "kv/state/sharded/two_phase_commit.py"
+LOCKS = "kv/state/sharded/two_phase_locks.py"
+CHECKS = "kv/state/sharded/two_phase_checks.py"
+ADMISSION = "kv/server/admission.py"
+PENALTY_TESTS = "tests/kv/server/test_penalties.py::"
 WAIT_TEST = f"{TESTS}test_writes_and_expiry_wait_for_a_lock_but_other_keys_do_not"
 
 MUTANTS = (
@@ -96,5 +100,77 @@ MUTANTS = (
         "if False and any(",
         "A backup has the participant's part of a transaction, but not the decider's.",
         f"{TESTS}test_a_backup_delays_only_transactions_across_regions",
+    ),
+    Mutant(
+        "overdue-lock-does-not-yield",
+        "liveness",
+        CHECKS,
+        "if must_yield and transactions",
+        "if False and transactions",
+        "A user who overlaps its own locks keeps others waiting forever.",
+        f"{PENALTY_TESTS}test_overlapping_read_locks_do_not_starve_a_put[rival]",
+    ),
+    Mutant(
+        "expiry-penalizes-nobody",
+        "liveness",
+        LOCKS,
+        "if lock.account == victim:",
+        "if lock.account == victim or not victim:",
+        "A read-only user keeps a key from expiring.",
+        f"{PENALTY_TESTS}test_overlapping_read_locks_do_not_keep_a_key_from_expiring[reader]",
+    ),
+    Mutant(
+        "yield-lasts-like-a-ban",
+        "liveness",
+        LOCKS,
+        "= now_ms + YIELD_MS",
+        "= now_ms + _ban_ms(lock, now_ms)",
+        "One dead process keeps its application off a busy shared key for seconds.",
+        f"{PENALTY_TESTS}test_a_dead_process_does_not_keep_its_user_off_a_busy_counter",
+    ),
+    Mutant(
+        "write-lock-is-banned",
+        "liveness",
+        LOCKS,
+        "if not lock.writes_keys_needed_by(request):",
+        "if True:",
+        "A process that dies while it writes gets its application banned.",
+        f"{PENALTY_TESTS}test_a_dead_process_stalls_only_its_own_keys[expiry]",
+    ),
+    Mutant(
+        "ban-covers-own-keys",
+        "liveness",
+        CHECKS,
+        "lock.is_barrier or not _may_write_all(",
+        "True or not _may_write_all(",
+        "A ban stops all of an application's transactions in the region.",
+        f"{PENALTY_TESTS}test_a_ban_forbids_only_barriers_and_keys_that_the_user_may_not_write",
+    ),
+    Mutant(
+        "ban-decides-a-logged-result",
+        "determinism",
+        STATE,
+        "if not _shares(self.locks.values())",
+        "if self.penalties.is_banned(account, txn.now_ms) or not _shares(self.locks.values())",
+        "A replica that has restarted takes a lock that the others refuse.",
+        f"{PENALTY_TESTS}test_a_prepare_that_was_admitted_before_its_penalty_is_applied",
+    ),
+    Mutant(
+        "applied-prepare-is-refused",
+        "locks",
+        ADMISSION,
+        "request.first_sequence <= session.last_sequence",
+        "False",
+        "A clerk is told that a lock which it holds has been refused.",
+        f"{PENALTY_TESTS}test_a_resent_prepare_gets_its_result_despite_a_penalty",
+    ),
+    Mutant(
+        "reconnection-ends-a-penalty",
+        "liveness",
+        ADMISSION,
+        "if session is None and user is None:",
+        "if user is None:",
+        "A client without a login never yields once it has reconnected.",
+        f"{PENALTY_TESTS}test_without_a_login_the_connection_that_opened_the_session_is_judged",
     ),
 )

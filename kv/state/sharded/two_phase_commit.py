@@ -28,7 +28,7 @@ from ...commands.two_phase import (
 from ...shares import Shares
 from ..system import Revisions
 from ..write_txn import WriteTxn
-from .two_phase_locks import Bans, Lock
+from .two_phase_locks import Lock, Penalties
 
 LOCKS_MAX = 1_024
 WAITERS_MAX = 1_024
@@ -105,7 +105,7 @@ class _Dump(NamedTuple):
     decisions: tuple[Any, ...] = ()
     aborts: tuple[int, ...] = ()
     finished: tuple[Any, ...] = ()
-    bans: tuple[Any, ...] = ()
+    unused: tuple[Any, ...] = ()  # states from before the first release have bans here
 
 
 class Transactions:
@@ -118,6 +118,7 @@ class Transactions:
         epoch: Transactions that name another epoch count as aborted.
         closed_in: The generation of the region's record that closed it to new transactions, or 0.
         replies: The notices that applied entries have produced. They are not part of the state.
+        penalties: The accounts whose locks have delayed others. They are not part of it either.
     """
 
     def __init__(self, dump: tuple[Any, ...] = ()) -> None:
@@ -135,12 +136,12 @@ class Transactions:
         self._decision_shares = Shares(DECISIONS_MAX)
         for transaction, decision in stored.decisions:
             self._record(transaction, Decision(*decision))
-        self._bans = Bans(stored.bans)
         self._aborts: list[int] = list(stored.aborts)
         self._finished: dict[int, _Finished] = {
             key: _Finished(*each) for key, each in stored.finished
         }
         self.replies: list[Notice] = []
+        self.penalties = Penalties()
 
     def dump(self) -> tuple[Any, ...]:
         """Return the state as plain values, which the constructor accepts."""
@@ -153,7 +154,6 @@ class Transactions:
             decisions=tuple(self.decisions.items()),
             aborts=tuple(self._aborts),
             finished=tuple(self._finished.items()),
-            bans=self._bans.dump(),
         )
         return () if stored == _Dump() else tuple(stored)
 
@@ -186,10 +186,19 @@ class Transactions:
         """Return whether a transaction holds a barrier and no key."""
         return transaction in self.locks and self.locks[transaction].footprint == _BARRIER
 
-    def is_overdue(self, transaction: int) -> bool:
-        """Return whether a transaction locks keys for an account that has delayed others."""
+    def is_overdue(self, transaction: int, now_ms: int) -> bool:
+        """Return whether a transaction locks keys for an account that is banned."""
         lock = self.locks.get(transaction)
-        return lock is not None and lock.account in self._bans and not lock.footprint.is_barrier
+        if lock is None or lock.footprint.is_barrier:
+            return False
+        return self.penalties.is_banned(lock.account, now_ms)
+
+    def would_delay_others(self, account: bytes, lock: Footprint, now_ms: int) -> bool:
+        """Return whether a new lock would block a queued expiry, or another account's request."""
+        others = (each for each in self.waiters.values() if each.account != account)
+        return any(
+            each.until_ms > now_ms and each.footprint.conflicts_with(lock) for each in others
+        )
 
     def delays_writes(
         self, session: int, account: bytes, operations: Sequence[Operation], now_ms: int
@@ -224,8 +233,7 @@ class Transactions:
         writes = Transaction((), part.then, ())
         size = _charge((footprint, encode(writes)), LOCKS_MAX)
         self._expire_waiters(txn.now_ms)
-        is_banned = self._bans.forbids(account, footprint)
-        if is_banned or not _shares(self.locks.values()).allows(account, size):
+        if not _shares(self.locks.values()).allows(account, size):
             raise Rejected(ErrorCode.SHARE_EXCEEDED)
         self._check_barriers(transaction, account, footprint, txn.now_ms)
         self._await_turn(transaction, account, footprint, txn.now_ms)
@@ -304,7 +312,7 @@ class Transactions:
             for lock in self.locks.values():
                 is_overdue = BARRIER_GAP_MS <= lock.age_ms(now_ms) < STUCK_MS
                 if lock.footprint.is_barrier and is_overdue:
-                    self._bans.add(lock, account, footprint, now_ms)
+                    self.penalties.on_overdue(lock, account, footprint, now_ms)
             raise Rejected(ErrorCode.REGION_BUSY)
 
     def _keep_barriers(self, now_ms: int) -> None:
@@ -339,7 +347,7 @@ class Transactions:
             for lock in locks:
                 # In a slow cluster, a request loses its place before it is refused often enough.
                 if lock.is_revocable:
-                    self._bans.add(lock, account, footprint, now_ms)
+                    self.penalties.on_overdue(lock, account, footprint, now_ms)
             self.waiters.pop(owner, None)
             return WAITERS_MAX
 
@@ -347,7 +355,7 @@ class Transactions:
         refusals = place.refusals + 1 if place else 1
         for lock in locks:
             if lock.is_overdue(refusals, now_ms):
-                self._bans.add(lock, account, footprint, now_ms)
+                self.penalties.on_overdue(lock, account, footprint, now_ms)
         if place and place.footprint != footprint:
             # A request that could change its keys and keep its place might stay first forever.
             del self.waiters[owner]
@@ -379,7 +387,7 @@ class Transactions:
     def _expire_waiters(self, now_ms: int) -> None:
         self._keep_barriers(now_ms)
         self.waiters = {key: each for key, each in self.waiters.items() if each.until_ms > now_ms}
-        self._bans.expire(now_ms)
+        self.penalties.expire(now_ms)
 
     # Finishing without the clerk
 
@@ -398,7 +406,7 @@ class Transactions:
             lock = self.locks.get(transaction)
             # An older lock was probably waiting for its decider, which is not the client's fault.
             if lock and lock.age_ms(txn.now_ms) < STUCK_MS:
-                self._bans.on_abandoned(lock, txn.now_ms)
+                self.penalties.on_abandoned(lock, txn.now_ms)
             yield from self.finish(Finish(transaction, 0), txn)
         else:
             # The Prepare was committed before the decision, so it cannot follow this entry.

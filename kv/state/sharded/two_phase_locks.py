@@ -1,26 +1,36 @@
-"""The locks of transactions across regions, and the bans that limit how long they delay others.
+"""The locks of transactions across regions, and the penalties for those that delay others.
 
-A client could block a key forever by locking it again as soon as its last lock has ended. So an
-account whose lock has kept another account waiting is *banned*: for a multiple of the lock's age,
-it cannot lock the disputed keys again. Bans decide the results of logged commands, so changing
-these rules needs a new feature level.
+A client could block a key forever by locking it again before its last lock has ended. A lock that
+has kept another account waiting is therefore *overdue*, which has two consequences:
+
+- Its account *yields*: it cannot lock the keys for which another account or an expiry is queued.
+- If the lock only reads the disputed keys, or is a barrier, its account is also *banned* for a
+  multiple of the lock's age. It can then take no barrier, and lock only keys that it may write.
+
+Penalties are not part of the replicated state. The leader enforces them before a `Prepare` enters
+the log (two_phase_checks.py). Applying an entry may note a penalty, but must never depend on one.
 """
 
-from collections.abc import Iterable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from ....messages.client import Operation
-from ...commands.command import approximate_size
 from ...commands.footprint import Footprint
 from ...commands.two_phase import REVOCABLE
 
 OVERDUE_MS = 50
-"""The age from which a lock can be *overdue*, which gets its account banned."""
+"""The age from which a lock can be overdue."""
 
 OVERDUE_REFUSALS = 5
 """A lock is overdue only once another account's request has also been refused this often.
 
 Each refusal takes a log entry, so locks get more time in a slow cluster.
+"""
+
+YIELD_MS = 500
+"""For how long an account yields after its overdue lock has last made a request wait.
+
+That is enough for the request to be repeated. Yielding for as long as a ban lasts would keep an
+application off a busy shared key for ten seconds, only because one of its processes has died.
 """
 
 BAN_FACTOR = 2
@@ -37,11 +47,6 @@ REVOCABLE_STEP_MS = 20
 
 An honest reader that needed 60 ms is banned for 180 ms, and one that took a second for the maximum.
 """
-
-BAN_BYTES_MAX = 4_096
-"""If listing the disputed keys would take more memory than this, the ban covers all keys."""
-
-_ALL_KEYS = Footprint(reads=(), writes=((b"", b""),))
 
 
 class Lock(NamedTuple):
@@ -68,52 +73,54 @@ class Lock(NamedTuple):
         """Return whether it has delayed a request for too long, given that request's refusals."""
         return refusals >= OVERDUE_REFUSALS and self.age_ms(now_ms) >= OVERDUE_MS
 
+    def writes_keys_needed_by(self, request: Footprint) -> bool:
+        """Return whether its writes alone would make a request wait. A barrier writes nothing."""
+        return request.conflicts_with(Footprint(reads=(), writes=self.footprint.writes))
 
-class _Ban(NamedTuple):
-    footprint: Footprint  # of the request that had to wait
-    until_ms: int
 
+class Penalties:
+    """The accounts of one region that must yield or are banned, and until when.
 
-class Bans:
-    """The banned accounts of one region. Each has at most one ban."""
+    Every replica notes them as it applies the log, so that a new leader knows them too. A replica
+    forgets them when it restarts or installs a snapshot.
+    """
 
-    def __init__(self, dump: Iterable[Any]) -> None:
-        self._bans: dict[bytes, _Ban] = {
-            account: _Ban(Footprint(*keys), until_ms) for account, (keys, until_ms) in dump
-        }
+    def __init__(self) -> None:
+        self._yield_until_ms: dict[bytes, int] = {}
+        self._ban_until_ms: dict[bytes, int] = {}
 
-    def dump(self) -> tuple[Any, ...]:
-        """Return the state as plain values, which the constructor accepts."""
-        return tuple(self._bans.items())
+    def must_yield(self, account: bytes, now_ms: int) -> bool:
+        """Return whether an account may not lock the keys for which others are queued."""
+        return now_ms < self._yield_until_ms.get(account, 0)
 
-    def __contains__(self, account: bytes) -> bool:
-        return account in self._bans
+    def is_banned(self, account: bytes, now_ms: int) -> bool:
+        """Return whether an account may neither take a barrier nor lock keys it cannot write."""
+        return now_ms < self._ban_until_ms.get(account, 0)
 
-    def forbids(self, account: bytes, footprint: Footprint) -> bool:
-        """Return whether an account may not lock these keys."""
-        ban = self._bans.get(account)
-        return ban is not None and footprint.conflicts_with(ban.footprint)
-
-    def add(self, lock: Lock, victim: bytes, disputed: Footprint, now_ms: int) -> None:
-        """Ban a lock's account, because the account `victim` waits for the `disputed` keys."""
+    def on_overdue(self, lock: Lock, victim: bytes, request: Footprint, now_ms: int) -> None:
+        """Penalize an overdue lock's account, because a request of `victim` has been refused."""
         if lock.account == victim:
             return
-        until_ms = now_ms + _ban_ms(lock, now_ms)
-        covers_all_keys = lock.is_revocable or approximate_size(disputed) > BAN_BYTES_MAX
-        if earlier := self._bans.get(lock.account):
-            until_ms = max(until_ms, earlier.until_ms)
-            covers_all_keys |= earlier.footprint != disputed
-        self._bans[lock.account] = _Ban(_ALL_KEYS if covers_all_keys else disputed, until_ms)
+        self._yield_until_ms[lock.account] = now_ms + YIELD_MS
+        if not lock.writes_keys_needed_by(request):
+            self._ban(lock.account, now_ms + _ban_ms(lock, now_ms))
 
     def on_abandoned(self, lock: Lock, now_ms: int) -> None:
         """Extend an account's ban, if it has one, because the regions had to abort its lock."""
-        if ban := self._bans.get(lock.account):
-            until_ms = now_ms + ABANDONED_BAN_FACTOR * lock.age_ms(now_ms)
-            self._bans[lock.account] = ban._replace(until_ms=max(until_ms, ban.until_ms))
+        if self.is_banned(lock.account, now_ms):
+            self._ban(lock.account, now_ms + ABANDONED_BAN_FACTOR * lock.age_ms(now_ms))
 
     def expire(self, now_ms: int) -> None:
-        """Forget the bans that have ended."""
-        self._bans = {account: ban for account, ban in self._bans.items() if ban.until_ms > now_ms}
+        """Forget the penalties that have ended."""
+        self._yield_until_ms = _without_ended(self._yield_until_ms, now_ms)
+        self._ban_until_ms = _without_ended(self._ban_until_ms, now_ms)
+
+    def _ban(self, account: bytes, until_ms: int) -> None:
+        self._ban_until_ms[account] = max(until_ms, self._ban_until_ms.get(account, 0))
+
+
+def _without_ended(penalties: dict[bytes, int], now_ms: int) -> dict[bytes, int]:
+    return {account: until_ms for account, until_ms in penalties.items() if until_ms > now_ms}
 
 
 def _ban_ms(lock: Lock, now_ms: int) -> int:

@@ -196,6 +196,7 @@ def test_stale_reads_stay_at_a_slow_follower_unless_it_returns_nothing_at_all():
         (ErrorCode.PERMISSION_DENIED, "xxxxxxxxxxxx"),
         (ErrorCode.PERMISSION_DENIED, "x.x..xx.x.x."),
         (ErrorCode.PERMISSION_DENIED, "..x.....xxx."),
+        (ErrorCode.SHARE_EXCEEDED, "x.x..xx.x.x."),
         (ErrorCode.DISK_FULL, "xxxxxxxxxxxx"),
     ],
 )

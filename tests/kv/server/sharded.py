@@ -64,6 +64,11 @@ OTHERS = range(8, 108)
 ROLES = {
     b"reader": (access.Permission(access.READ, SPACE),),
     b"writer": (access.Permission(access.READ | access.WRITE, SPACE),),
+    b"rival": (access.Permission(access.READ | access.WRITE, SPACE),),
+    b"neighbor": (
+        access.Permission(access.READ, SPACE),
+        access.Permission(access.WRITE, SPACE, b"own/", b"own0"),
+    ),
     b"nobody": (),
 }
 

@@ -90,16 +90,16 @@ def test_many_parts_leave_room_for_the_locks_of_others(monkeypatch):
     assert node.prepare(b"writer", op.put("k", "")) == OK
 
 
-@pytest.mark.parametrize("has_auth", [True, False])
+@pytest.mark.parametrize("user", [b"reader", b"neighbor"])
 @pytest.mark.parametrize("hold_ms", [10**6, 1_000], ids=["abandoned", "finished late"])
-def test_a_reader_that_sits_on_its_locks_leaves_most_of_the_time_to_writers(has_auth, hold_ms):
-    node, held, puts = Sharded(has_auth=has_auth), {}, []
+def test_a_reader_that_sits_on_its_locks_leaves_most_of_the_time_to_writers(user, hold_ms):
+    node, held, puts = Sharded(), {}, []
     while node.now_ms < 12_000:
-        if node.prepare(b"reader", op.get("k"), transaction=(number := next(node.ids))) == OK:
+        if node.prepare(user, op.get("k"), transaction=(number := next(node.ids))) == OK:
             held[number] = node.now_ms
         for number in [n for n, since_ms in held.items() if node.now_ms - since_ms >= hold_ms]:
             del held[number]
-            node.write(b"reader", Finish(number, 1))
+            node.write(user, Finish(number, 1))
         puts.append(node.put())
         node.run(45)
 
@@ -150,18 +150,6 @@ def test_a_user_who_cannot_write_does_not_starve_the_writers_of_a_slow_cluster()
         node.run(600)
 
     assert OK in codes
-
-
-def test_an_overdue_lock_bars_its_user_only_from_the_disputed_keys_and_only_for_a_while():
-    node = Sharded(has_auth=False)
-    node.prepare(b"reader", op.get("k"))
-    while node.put() != OK:
-        node.run(100)
-
-    assert node.prepare(b"reader", op.get("k")) == REFUSED
-    assert node.prepare(b"reader", op.get("other")) == node.prepare(b"writer", op.get("k")) == OK
-    node.run(two_phase_locks.ABANDONED_BAN_FACTOR * two_phase_commit.STUCK_MS)
-    assert node.prepare(b"reader", op.get("k")) == OK
 
 
 def test_a_lock_that_delays_others_briefly_costs_its_user_nothing():
@@ -266,7 +254,7 @@ def test_waiters_that_never_take_their_turn_do_not_block_a_key_for_long():
     assert two_phase_commit.PLACE_MS <= node.now_ms - started_ms < 2 * two_phase_commit.PLACE_MS
 
 
-def test_the_state_of_shares_and_bans_survives_a_restart():
+def test_the_state_of_shares_survives_a_restart():
     node = Sharded()
     node.decide(b"reader", OTHERS)
     node.prepare(b"reader", op.get("k"))
@@ -277,7 +265,6 @@ def test_the_state_of_shares_and_bans_survives_a_restart():
         before = region.machine
         after = machine.StateMachine(before.keyspaces, before.applied, before.meta())
         assert after.transactions.dump() == before.transactions.dump() != ()
-        assert bool(after.transactions._bans.dump()) == (region.id == REGION)
 
 
 # Watches

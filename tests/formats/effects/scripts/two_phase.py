@@ -1,4 +1,4 @@
-"""Transactions across regions: locks, the queue for them, bans, barriers and decisions."""
+"""Transactions across regions: locks, the queue for them, barriers and decisions."""
 
 # mypy: disable-error-code="arg-type"
 
@@ -27,7 +27,7 @@ from kvorum.kv.state.sharded.two_phase_commit import (
     RESULT_MS,
     STUCK_MS,
 )
-from kvorum.kv.state.sharded.two_phase_locks import BAN_BYTES_MAX, OVERDUE_MS, OVERDUE_REFUSALS
+from kvorum.kv.state.sharded.two_phase_locks import OVERDUE_MS, OVERDUE_REFUSALS
 from kvorum.messages.client import KEY_BYTES_LIMIT
 from kvorum.messages.client_codec import ARRAY_LENGTH_MAX
 from kvorum.messages.errors import ErrorCode
@@ -188,49 +188,19 @@ def queue(system: Log) -> None:
 
 
 def bans(system: Log) -> None:
+    """Only the leader's admission enforces penalties, so a Prepare in the log ignores them."""
     log, ann, bob = start_region(system)
-    lock = prepare(1, put(b"a"), put(b"b"))
-
-    def delay(victim: Client, write: Command) -> None:
-        victim.expect(LOCKED, *[write] * OVERDUE_REFUSALS)
-
-    ann.do(lock)
-    log.wait(OVERDUE_MS - 1)
-    delay(bob, put(b"a"))
-    log.wait(1)
-    delay(ann, put(b"b"))
-    bob.expect(LOCKED, put(b"a"))
-    ann.do(Finish(1, 0), prepare(2, put(b"c")), Finish(2, 0))
-    log.wait(2 * OVERDUE_MS - 1)
-    ann.expect(REFUSED, lock)
-    log.wait(1)
-    bob.do(put(b"a"))
-
-    # Abandoning a lock extends the ban, unless the lock was waiting for its decider.
-    for age_ms in STUCK_MS - 1, STUCK_MS:
-        log.wait(5 * STUCK_MS)
-        ann.do(lock)
-        log.wait(STUCK_MS - 100)
-        delay(bob, put(b"a"))
-        bob.expect(LOCKED, put(b"b"))
-        log.wait(age_ms - (STUCK_MS - 100))
-        ann.do(notice(ABORT, 1), notice(ABORT, 1))
-
-    # A user who can write nothing is banned from all keys, for longer.
-    for age_ms in 60, 400, STUCK_MS:
-        log.wait(5 * STUCK_MS)
-        ann.do(prepare(1, get(b"a"), epoch=REVOCABLE))
-        log.wait(age_ms)
-        delay(bob, put(b"a"))
-        ann.do(Finish(1, 0))
-
-    # So is an account that disputes very many bytes of keys. One key counts twice, plus 73 bytes.
-    for start_size in BAN_BYTES_MAX - 73, BAN_BYTES_MAX - 72:
-        log.wait(5 * STUCK_MS)
-        ann.do(lock)
-        log.wait(OVERDUE_MS)
-        delay(bob, DeleteRange(b"a" * start_size, b"c", SHARDED))
-        ann.do(Finish(1, 0))
+    for lock in (
+        prepare(1, put(b"a")),
+        prepare(1, get(b"a")),
+        prepare(1, get(b"a"), epoch=REVOCABLE),
+    ):
+        for age_ms in OVERDUE_MS, STUCK_MS - 1, STUCK_MS:
+            ann.do(lock)
+            log.wait(age_ms)
+            bob.expect(LOCKED, *[put(b"a")] * OVERDUE_REFUSALS)
+            ann.do(prepare(2, get(b"b")), Finish(2, 0), notice(ABORT, 1), notice(ABORT, 1))
+            bob.do(put(b"a"))
 
 
 def barriers(system: Log) -> None:
