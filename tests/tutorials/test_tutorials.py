@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests import ROOT
+from tests.support.namespaces import UNSHARE
 
 pytestmark = pytest.mark.exhaustive
 
 ISOLATED = [
-    *("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"),
+    *(*UNSHARE, "--net", "--pid", "--mount-proc", "--kill-child"),
     # `ip netns` writes to /run, and the shell reaps orphans.
     *("sh", "-c", 'mount -t tmpfs run /run && ip link set lo up && "$@"; exit', "sh"),
 ]

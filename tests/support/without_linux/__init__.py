@@ -5,8 +5,10 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.support.namespaces import UNSHARE
+
 _HIDE_PROC = (
-    *("unshare", "--map-root-user", "--mount", "sh", "-c"),
+    *(*UNSHARE, "--mount", "sh", "-c"),
     *('mount -t tmpfs none /proc && mount -t tmpfs none /sys && exec "$@"', "sh"),
 )
 
