@@ -9,7 +9,7 @@ import pytest
 from kvorum.cluster import handle
 from kvorum.cluster.files.data_directory import has_supervisor
 from tests.cli.kvorum.sandbox import FAKE, Sandbox
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 
 @pytest.fixture
@@ -30,3 +30,9 @@ def sandbox(tmp_path, tmp_path_factory, monkeypatch) -> Iterator[Sandbox]:
     for pid in left:
         os.kill(pid, signal.SIGKILL)
     assert left == [], "these processes are still running"
+
+
+@pytest.fixture
+def up_waits_for_all_nodes(monkeypatch) -> None:
+    """Makes `up` return only once every node has responded or exited, however busy the machine."""
+    monkeypatch.setenv("SANDBOX_STRAGGLER_WAIT_S", str(DEADLINE_S))

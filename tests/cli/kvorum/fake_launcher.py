@@ -14,10 +14,13 @@ sys.path[:0] = [str(Path(__file__).parents[3] / place) for place in ("build/edit
 
 from kvorum.cli.kvorum import main as launcher  # noqa: E402 - needs the path above
 from kvorum.cluster import handle  # noqa: E402
+from kvorum.cluster.launch import supervisor  # noqa: E402
 from tests.cli.kvorum import fake_node  # noqa: E402
 
 handle.LAUNCHER = Path(__file__)
 sys.modules["kvorum.actors.node.wiring"] = fake_node
+if wait_s := os.environ.get("SANDBOX_STRAGGLER_WAIT_S"):
+    supervisor.STRAGGLER_WAIT_S = float(wait_s)
 
 if __name__ == "__main__":
     # A shell that runs the tests in the background makes them ignore Ctrl-C.

@@ -194,6 +194,7 @@ def test_impossible_action_is_reported_without_a_traceback(sandbox, capsys):
 
 
 @pytest.mark.exhaustive
+@pytest.mark.usefixtures("up_waits_for_all_nodes")
 def test_node_that_refuses_to_start_is_reported_and_not_retried(sandbox, capsys):
     sandbox.set_behaviour("node3", "refuse port 7103 is taken")
     assert sandbox.up(nodes=3) == 0
@@ -509,6 +510,7 @@ def test_launcher_switches_to_the_venv_of_its_checkout(bare_clone):
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("up_waits_for_all_nodes")
 def test_nodes_and_supervisor_can_log_json(sandbox, capsys):
     sandbox.set_behaviour("node2", "refuse port 1 is taken")
     assert sandbox.up("--log-format", "json", nodes=3) == 0

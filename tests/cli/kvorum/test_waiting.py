@@ -30,6 +30,7 @@ def test_status_shows_each_waiting_reason_once(sandbox, capsys):
     assert sandbox.log().count(REASON) == 1
 
 
+@pytest.mark.usefixtures("up_waits_for_all_nodes")
 def test_status_shows_why_a_node_refused_to_start(sandbox, capsys):
     """The node cannot respond, so the reason comes from its supervisor."""
     sandbox.set_behaviour("node3", "refuse its state is wrong")

@@ -36,9 +36,16 @@ def test_bootstrap_is_explicit_and_happens_once(make_cluster, tmp_path, capsys):
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
     shutil.copy(cluster.directory / FILE, elsewhere)
+
+    def names_only_the_missing_node():
+        """On a busy machine, node1 may not respond within a second either."""
+        assert bootstrap(cluster, "--timeout", "1") == 1
+        error = capsys.readouterr().err
+        assert "node2 at" in error
+        return "no response from node2" in error
+
     cluster.start(1)
-    assert bootstrap(cluster, "--timeout", "1") == 1
-    assert "no response from node2" in capsys.readouterr().err
+    until(names_only_the_missing_node)
     cluster.start(2)
     until(lambda: are_waiting(cluster, 1, 2))
     assert cluster.has_logged(1, f"waiting reason={AWAITING_BOOTSTRAP}")
