@@ -1,18 +1,19 @@
 """Copies an unsharded space into a new sharded one, while the application keeps writing.
 
 python shard_space.py orders orders2 /
-
-The arguments are the old space ("" for the default one), the new space, and its shard separator.
+python shard_space.py orders orders2 / --config config.yaml --login admin.key
 """
 
 import sys
 import time
+from argparse import ArgumentParser
 from collections.abc import Iterator
 from heapq import merge
 from itertools import groupby
+from pathlib import Path
 from select import select
 
-from kvorum import BatchFailed, Clerk, Event, Item, LeaseExpired, Watch, op
+from kvorum import BatchFailed, Clerk, ConfigError, Event, Item, LeaseExpired, NotApplied, Watch, op
 
 PAGE_KEYS = 1_000
 
@@ -109,6 +110,23 @@ def main(db: Clerk, old_name: str, new_name: str, separator: str | None = None) 
     print(f"Verified. Start the application on {new_name}.")
 
 
+def connect(config: Path | None, login: Path | None) -> Clerk:
+    """Return a clerk with a long timeout, or exit within seconds if it cannot connect."""
+    try:
+        db = Clerk(config, login=login, timeout=120)
+        db.spaces(timeout=5)
+    except (ConfigError, NotApplied) as error:
+        sys.exit(f"Cannot connect: {error}\nCheck the cluster, --config and --login.")
+    return db
+
+
 if __name__ == "__main__":
-    with Clerk(timeout=120) as clerk:
-        main(clerk, *sys.argv[1:])
+    parser = ArgumentParser(description="Copy an unsharded space into a new sharded one.")
+    parser.add_argument("old", help='the old space, or "" for the default one')
+    parser.add_argument("new", help="the new space")
+    parser.add_argument("separator", nargs="?", help="its shard separator")
+    parser.add_argument("--config", type=Path, help="the cluster's config file")
+    parser.add_argument("--login", type=Path, help="an administrator's key file")
+    arguments = parser.parse_args()
+    with connect(arguments.config, arguments.login) as clerk:
+        main(clerk, arguments.old, arguments.new, arguments.separator)
