@@ -194,8 +194,8 @@ class NoticeRelay:
         is_barrier = transactions.is_barrier(notice.transaction)
         if is_revocable:
             is_late = waited_ms >= OVERDUE_ROUNDS * self._round_ms
-            is_overdue = transactions.is_overdue(notice.transaction, region.replica.now_ms)
-            if is_leader and (is_due or (is_late and is_overdue)):
+            is_banned = transactions.has_banned_holder(notice.transaction, region.replica.now_ms)
+            if is_leader and (is_due or (is_late and is_banned)):
                 self._abort(region, notice)
         elif is_barrier and is_leader and self._has_timed_out(waited_ms):
             # A barrier protects no key, so it is safe to abort. Its backup then starts again.

@@ -264,7 +264,7 @@ class Admission:
         if session is None and user is None:
             account = client  # its OpenSession may not have been applied yet
         else:
-            # Without a login, this is the connection that opened the session, not the present one.
+            # An anonymous session is charged to the connection that opened it, which may be gone.
             account = machine.sessions.account_of(request.session, user)
         guard = self._system.machine.auth.guard(user)
         return is_lock_forbidden(request.operations[0], account, guard, machine, replica.now_ms)

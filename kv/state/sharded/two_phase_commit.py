@@ -186,7 +186,7 @@ class Transactions:
         """Return whether a transaction holds a barrier and no key."""
         return transaction in self.locks and self.locks[transaction].footprint == _BARRIER
 
-    def is_overdue(self, transaction: int, now_ms: int) -> bool:
+    def has_banned_holder(self, transaction: int, now_ms: int) -> bool:
         """Return whether a transaction locks keys for an account that is banned."""
         lock = self.locks.get(transaction)
         if lock is None or lock.footprint.is_barrier:

@@ -37,10 +37,10 @@ BAN_FACTOR = 2
 """A ban lasts for this multiple of the lock's age, which leaves most of the time to others."""
 
 ABANDONED_BAN_FACTOR = 4
-"""The multiple for a lock that its client never finished."""
+"""The multiple for a lock that the regions had to abort while its account was banned."""
 
 REVOCABLE_BAN_MS_MAX = 5_000
-"""The longest ban for a user who can write nothing."""
+"""The longest ban that a refusal causes for a user who can write nothing."""
 
 REVOCABLE_STEP_MS = 20
 """For a user who can write nothing, the multiple is the lock's age divided by this step.
