@@ -51,6 +51,17 @@ def python():
     return run
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_root_can_still_enter_the_private_home_of_another_user(python, tmp_path):
+    """On GitHub's runners, the checkout is in such a home, and the tests run under sudo."""
+    home = tmp_path / "home"
+    (home / "checkout").mkdir(parents=True)
+    os.chown(home, 1001, 1001)
+    home.chmod(0o750)
+
+    assert python("-c", "import os, sys; print(*os.listdir(sys.argv[1]))", home) == "checkout\n"
+
+
 def test_every_test_module_can_be_imported():
     command = [sys.executable, "-m", "tests.support.without_linux", sys.executable, "-m", "pytest"]
     command += ["--collect-only", "--quiet", "--quiet", "-p", "no:cacheprovider"]
