@@ -31,9 +31,6 @@ GRACE_REPORTS = 2
 GRACE_COMMITS = 20
 """In a slow cluster, the clerk also gets the time for this many commits."""
 
-OVERDUE_ROUNDS = 10
-"""A revocable lock that keeps other users waiting is left to its clerk only for so many rounds."""
-
 STUCK_REPORTS = 5
 """A region that answers no notice for this many report intervals is presumed to be down."""
 
@@ -193,9 +190,7 @@ class NoticeRelay:
         is_revocable = notice.kind is NoticeKind.RESOLVE and notice.epoch == REVOCABLE
         is_barrier = transactions.is_barrier(notice.transaction)
         if is_revocable:
-            is_late = waited_ms >= OVERDUE_ROUNDS * self._round_ms
-            is_banned = transactions.has_banned_holder(notice.transaction, region.replica.now_ms)
-            if is_leader and (is_due or (is_late and is_banned)):
+            if is_leader and is_due:
                 self._abort(region, notice)
         elif is_barrier and is_leader and self._has_timed_out(waited_ms):
             # A barrier protects no key, so it is safe to abort. Its backup then starts again.

@@ -186,13 +186,6 @@ class Transactions:
         """Return whether a transaction holds a barrier and no key."""
         return transaction in self.locks and self.locks[transaction].footprint == _BARRIER
 
-    def has_banned_holder(self, transaction: int, now_ms: int) -> bool:
-        """Return whether a transaction locks keys for an account that is banned."""
-        lock = self.locks.get(transaction)
-        if lock is None or lock.footprint.is_barrier:
-            return False
-        return self.penalties.is_banned(lock.account, now_ms)
-
     def would_delay_others(self, account: bytes, lock: Footprint, now_ms: int) -> bool:
         """Return whether a new lock would block a queued expiry, or another account's request."""
         others = (each for each in self.waiters.values() if each.account != account)

@@ -39,15 +39,6 @@ BAN_FACTOR = 2
 ABANDONED_BAN_FACTOR = 4
 """The multiple for a lock that the regions had to abort while its account was banned."""
 
-REVOCABLE_BAN_MS_MAX = 5_000
-"""The longest ban that a refusal causes for a user who can write nothing."""
-
-REVOCABLE_STEP_MS = 20
-"""For a user who can write nothing, the multiple is the lock's age divided by this step.
-
-An honest reader that needed 60 ms is banned for 180 ms, and one that took a second for the maximum.
-"""
-
 
 class Lock(NamedTuple):
     """The keys that one region has locked for a transaction, and what it writes on a commit."""
@@ -103,7 +94,7 @@ class Penalties:
             return
         self._yield_until_ms[lock.account] = now_ms + YIELD_MS
         if not lock.writes_keys_needed_by(request):
-            self._ban(lock.account, now_ms + _ban_ms(lock, now_ms))
+            self._ban(lock.account, now_ms + BAN_FACTOR * lock.age_ms(now_ms))
 
     def on_abandoned(self, lock: Lock, now_ms: int) -> None:
         """Extend an account's ban, if it has one, because the regions had to abort its lock."""
@@ -121,10 +112,3 @@ class Penalties:
 
 def _without_ended(penalties: dict[bytes, int], now_ms: int) -> dict[bytes, int]:
     return {account: until_ms for account, until_ms in penalties.items() if until_ms > now_ms}
-
-
-def _ban_ms(lock: Lock, now_ms: int) -> int:
-    age_ms = lock.age_ms(now_ms)
-    if lock.is_revocable:
-        return min(age_ms * age_ms // REVOCABLE_STEP_MS, REVOCABLE_BAN_MS_MAX)
-    return BAN_FACTOR * age_ms

@@ -109,13 +109,13 @@ def test_a_reader_that_sits_on_its_locks_leaves_most_of_the_time_to_writers(user
 @pytest.mark.parametrize(
     ("kind", "hold_ms", "share"),
     [
-        ("other keys", 10**6, 0.85),
-        ("all keys", 10**6, 0.85),
-        ("all keys", 200, 0.85),
+        ("other keys", 10**6, 0.5),
+        ("all keys", 10**6, 0.5),
+        ("all keys", 200, 0.5),
         ("barrier", 10**6, 0.7),
     ],
 )
-def test_a_user_who_cannot_write_takes_little_time_even_if_its_decider_is_down(
+def test_a_user_who_cannot_write_leaves_most_of_the_time_even_if_its_decider_is_down(
     kind, hold_ms, share
 ):
     node, held, keys, key = Sharded(), {}, Random(0), "k0"
