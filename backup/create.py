@@ -11,7 +11,9 @@ from ..client import (
     Compacted,
     Conflict,
     DiskFull,
+    ErrorCode,
     Item,
+    KvorumError,
     NoSuchSpace,
     OutcomeUnknown,
     Overloaded,
@@ -65,6 +67,11 @@ LIST_SPACES: Request[tuple[ListedSpace, ...]] = Request(ListSpaces(), consistenc
 _NO_CUT_MESSAGE = (
     "transactions across regions have kept their keys locked for minutes, perhaps because"
     " a region lacks a quorum. See `kvorum status`, or exclude their spaces with --without"
+)
+
+_REFUSED_CUT_MESSAGE = (
+    "this user's transactions across regions have been refused for minutes, because it has too many"
+    " of them, or they keep others waiting. Repeat the backup later, or as another user"
 )
 
 _FULL_STORE_ADVICE = (
@@ -157,14 +164,15 @@ class Backup:
                 names = []
                 continue
             except DiskFull as error:
-                raise BackupError(_full_disk_message(names)) from error
+                if error.code is not ErrorCode.SHARE_EXCEEDED:
+                    raise BackupError(_full_disk_message(names)) from error
+                timeout = _next_timeout(timeout, _REFUSED_CUT_MESSAGE, error)
+                continue
             except (Unavailable, Overloaded, Conflict) as error:
                 if not names:
                     raise
                 _check_regions(clerk, names)
-                timeout *= 2
-                if timeout > CUT_S_MAX:
-                    raise BackupError(_NO_CUT_MESSAGE) from error
+                timeout = _next_timeout(timeout, _NO_CUT_MESSAGE, error)
                 continue
             results = iter(result.results)
             past: BackupList = next(results)
@@ -281,6 +289,13 @@ class Backup:
             for key, value, _, _, _, lease, deadline_ms in items
         ]
         return tuple(entries)
+
+
+def _next_timeout(timeout: float, failure: str, cause: KvorumError) -> float:
+    """Return the timeout of the next attempt at a cut. After the last one, raise `failure`."""
+    if 2 * timeout > CUT_S_MAX:
+        raise BackupError(failure) from cause
+    return 2 * timeout
 
 
 def _remember(clerk: Clerk, header: BackupHeader) -> bool | None:

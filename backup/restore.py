@@ -14,7 +14,6 @@ from ..client import (
     ErrorCode,
     KvorumError,
     NotApplied,
-    QuotaExceeded,
     Request,
     Target,
     op,
@@ -79,7 +78,8 @@ def restore_backup(
         cause = _first_failure(error)
         if cause.code is ErrorCode.NOT_EMPTY:
             raise BackupError(OVERTAKEN) from None
-        if isinstance(cause, QuotaExceeded):  # its own advice is to delete keys
+        # The advice of these two errors is to delete keys.
+        if cause.code in (ErrorCode.QUOTA_EXCEEDED, ErrorCode.SPACE_QUOTA_EXCEEDED):
             raise BackupError(OVER_QUOTA) from None
         raise
     _wait_for_followers(clerk)

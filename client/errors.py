@@ -99,7 +99,11 @@ class DiskFull(NotApplied):
 
 
 class QuotaExceeded(DiskFull):
-    """The NOSPACE alarm is active, or a quota was reached. `code` and the message say which."""
+    """The NOSPACE alarm is active, or a quota was reached. `code` and the message say which.
+
+    With the code `SHARE_EXCEEDED`, the store is not full. The user has used up its share of a
+    node, or must briefly give way to others who have waited for its transactions across regions.
+    """
 
 
 class TooLarge(NotApplied):

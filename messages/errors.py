@@ -60,8 +60,8 @@ class ErrorCode(IntEnum):
     SHARE_EXCEEDED = (
         61,
         (
-            "this user or connection holds its full share of the watches, leases or transactions;"
-            " end some of them, or retry later"
+            "this user or connection holds its full share of the watches, leases or transactions,"
+            " or its transactions across regions have kept others waiting; retry later"
         ),
     )
 

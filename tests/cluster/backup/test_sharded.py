@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from kvorum import Clerk, PermissionDenied, Unavailable, op
+from kvorum import Clerk, ErrorCode, PermissionDenied, QuotaExceeded, Unavailable, op
 from kvorum.backup.create import Backup
 from kvorum.backup.file import BackupError, BackupReader
 from kvorum.backup.merge import merge_backup
@@ -213,6 +213,28 @@ def test_a_backup_waits_for_slow_regions_but_not_for_a_lost_one(make_cluster, mo
         with Clerk(cluster.endpoints()) as clerk, pytest.raises(BackupError) as raised:
             Backup(clerk)
         assert "--without orders" in str(raised.value)
+
+
+def test_a_backup_keeps_trying_while_its_user_is_banned(make_cluster, monkeypatch):
+    txn = Clerk.txn
+    refused_s: list[float] = []
+    ban_s = 25
+
+    def refuse_cuts(clerk, *, then, timeout):
+        if timeout and sum(refused_s) < ban_s:
+            refused_s.append(timeout)
+            raise QuotaExceeded("banned", code=ErrorCode.SHARE_EXCEEDED)
+        return txn(clerk, then=then, timeout=timeout)
+
+    with ShardedSpace(make_cluster(1)) as space:
+        space.clerk.put("a/1", "")
+        monkeypatch.setattr(Clerk, "txn", refuse_cuts)
+        assert Backup(space.clerk.space("")).write(io.BytesIO(), int).spaces[1].keys == 1
+        assert refused_s == [10, 20]
+
+        ban_s = 1_000
+        with pytest.raises(BackupError, match="refused for minutes"):
+            Backup(space.clerk.space(""))
 
 
 def test_a_running_client_finds_the_regions_of_a_restored_cluster(make_cluster, tmp_path):

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from kvorum import Clerk, PermissionDenied, Unavailable, op
+from kvorum import Clerk, ErrorCode, PermissionDenied, QuotaExceeded, Unavailable, op
 from kvorum.backup.file import (
     BackupBlock,
     BackupError,
@@ -132,6 +132,24 @@ def test_an_overtaken_restore_undoes_no_write(make_cluster, tmp_path, monkeypatc
 
         assert overtaken == [True], "the second block was accepted"
         assert not orders.exists("b/1")
+
+
+@pytest.mark.exhaustive
+def test_a_restore_does_not_blame_the_storage_quota_for_an_exceeded_share(
+    make_cluster, tmp_path, capsys, monkeypatch
+):
+    code = ErrorCode.SHARE_EXCEEDED
+
+    def refuse(*_: object) -> None:
+        raise QuotaExceeded(code.message, code=code)
+
+    monkeypatch.setattr("kvorum.backup.restore._write", refuse)
+    write_backup(tmp_path, [b"value"])
+
+    assert run("restore", make_cluster(1), tmp_path) == 1
+
+    error = capsys.readouterr().err
+    assert "full share" in error and "storage.quota_bytes" not in error
 
 
 @pytest.mark.exhaustive
