@@ -17,7 +17,10 @@ LOGINS_MAX = 65_536
 """The maximum number of authenticated connections. At the limit, a new login evicts the oldest."""
 
 FAILED_LOGINS_MAX = 10
-"""The failed logins allowed per user per second. Further password logins fail with OVERLOADED.
+"""The distinct wrong secrets per user per second. Further password logins fail with OVERLOADED.
+
+Repeating a wrong secret is no guess, so it counts only once a second. Processes that keep retrying
+an outdated password would otherwise keep out those that have the new one.
 
 Logins that use a random login key instead of a password are not throttled, so that an attacker
 cannot lock out the users who have such a key.
@@ -46,7 +49,8 @@ class Logins:
         self._audit = audit
         self._operator = (operator_digest,)
         self._logins: dict[bytes, tuple[bytes, bytes]] = {}  # (user, secret) by connection
-        self._failed_logins = RateLimiter(FAILED_LOGINS_MAX)
+        self._failed_logins = RateLimiter(FAILED_LOGINS_MAX)  # by user
+        self._counted_guesses = RateLimiter(1)  # by user and secret
 
     def account_of(self, client: bytes) -> bytes:
         """Return the ID under which a connection's use of the node's time and memory is counted.
@@ -123,7 +127,8 @@ class Logins:
             self._respond(client, ErrorResponse(0, request_id, ErrorCode.OVERLOADED, ""))
             return
         if not matches_any(secret, self._digests(name)):
-            self._failed_logins.add(digest_of(name))
+            if not is_throttled:  # keys are still checked, and remembering them would have no bound
+                self._count_guess(name, secret, now_ms)
             self._audit.on_login(client, name, ErrorCode.INVALID_CREDENTIALS)
             code = ErrorCode.IMPORTING if is_closed else ErrorCode.INVALID_CREDENTIALS
             self._refuse_for_good(client, request, code)
@@ -150,6 +155,13 @@ class Logins:
     @property
     def _replica(self) -> Replica:
         return self._regions[SYSTEM_REGION].replica
+
+    def _count_guess(self, name: bytes, secret: bytes, now_ms: int) -> None:
+        """Count a wrong secret against a user, unless it has been counted in this second."""
+        guess = digest_of(name) + digest_of(secret)
+        if not self._counted_guesses.is_exhausted(guess, now_ms):
+            self._counted_guesses.add(guess)
+            self._failed_logins.add(digest_of(name))
 
     def _refuse_for_good(self, client: bytes, request: Login, code: ErrorCode) -> None:
         """Refuse a login, or redirect it to the leader if this node may have missed a change."""

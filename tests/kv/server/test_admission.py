@@ -25,7 +25,7 @@ from kvorum.messages.local import RoleChanged
 from kvorum.messages.payload import REQUESTS_MAX
 from kvorum.messages.peer import SYSTEM_REGION
 from tests.kv.conftest import FOLLOWER, LEADER, apply, get, open_session, open_watch, put, refusals
-from tests.kv.server.users import ANN, GUESS, KEY, OPERATOR_SECRET, OTHER, SECRET, change
+from tests.kv.server.users import ANN, GUESS, KEY, OPERATOR_SECRET, OTHER, SECRET, change, guesses
 
 
 @pytest.fixture
@@ -95,8 +95,7 @@ def test_neither_a_wrong_secret_nor_a_salt_request_authenticates(node, user, sec
 
 
 def test_password_guesses_are_throttled(node):
-    guesses = [Login(number, "ann", GUESS) for number in range(FAILED_LOGINS_MAX)]
-    node.send(OTHER, *guesses)
+    node.send(OTHER, *guesses("ann", FAILED_LOGINS_MAX))
 
     assert node.send(ANN, Login(1, "ann", SECRET.hex()))[0][1].code == ErrorCode.OVERLOADED
     node.now_ms += 1_000
@@ -104,12 +103,39 @@ def test_password_guesses_are_throttled(node):
     assert node.send(ANN, Login(1, "ann", SECRET.hex())) == [(ANN, LoginResponse(1, "ann", ""))]
 
 
+def test_a_repeated_wrong_password_counts_once_in_each_second(node):
+    valid = Login(1, "ann", SECRET.hex())
+    *outdated, last = guesses("ann", FAILED_LOGINS_MAX)
+    for _ in range(2):
+        replies = node.send(OTHER, *outdated * 5)
+        assert set(refusals(replies)) == {(ErrorCode.INVALID_CREDENTIALS, "")}
+        assert node.send(ANN, valid) == [(ANN, LoginResponse(1, "ann", ""))]
+
+        node.send(OTHER, last)
+        assert refusals(node.send(ANN, valid)) == [(ErrorCode.OVERLOADED, "")]
+        node.now_ms += 1_000
+        node.turn()
+
+
+def test_a_wrong_password_counts_against_each_user_for_whom_it_is_tried(node):
+    node.send(OTHER, *guesses("nobody", FAILED_LOGINS_MAX), *guesses("ann", FAILED_LOGINS_MAX))
+
+    assert refusals(node.send(ANN, Login(1, "ann", SECRET.hex()))) == [(ErrorCode.OVERLOADED, "")]
+
+
+def test_wrong_keys_are_not_throttled_but_only_a_few_are_remembered(node):
+    replies = node.send(OTHER, *guesses("ann", 100, size=len(KEY)))
+
+    assert set(refusals(replies)) == {(ErrorCode.INVALID_CREDENTIALS, "")}
+    assert len(node.server._logins._counted_guesses._counts) == FAILED_LOGINS_MAX
+
+
 def test_a_follower_accepts_valid_logins_and_leaves_wrong_ones_to_the_leader(node):
     node.server.on_raft(FOLLOWER)
     valid = Login(1, "ann", SECRET.hex())
     assert node.send(ANN, valid) == [(ANN, LoginResponse(1, "ann", ""))]
 
-    replies = node.send(OTHER, *[Login(1, "ann", GUESS)] * FAILED_LOGINS_MAX)
+    replies = node.send(OTHER, *guesses("ann", FAILED_LOGINS_MAX))
 
     assert set(refusals(replies)) == {(ErrorCode.NOT_LEADER, "two:2")}
     assert refusals(node.send(OTHER, valid)) == [(ErrorCode.OVERLOADED, "")]
@@ -166,14 +192,15 @@ def test_an_unknown_read_from_a_user_is_unsupported(node):
 
 @pytest.mark.parametrize(("user", "secret"), [("", OPERATOR_SECRET), ("ann", KEY)])
 def test_guesses_lock_out_neither_the_operator_nor_keys(node, user, secret):
-    node.send(OTHER, *[Login(1, user, GUESS)] * FAILED_LOGINS_MAX)
+    node.send(OTHER, *guesses(user, FAILED_LOGINS_MAX))
 
     assert node.send(ANN, Login(1, user, secret.hex())) == [(ANN, LoginResponse(1, user, ""))]
 
 
 def test_throttling_does_not_reveal_which_users_exist(node):
     known, unknown = (
-        [Login(1, name, GUESS)] * (FAILED_LOGINS_MAX + 1) for name in ("ann", "nobody")
+        guesses(name, 1) * FAILED_LOGINS_MAX + guesses(name, FAILED_LOGINS_MAX + 1)
+        for name in ("ann", "nobody")
     )
 
     assert node.send(OTHER, *known) == node.send(OTHER, *unknown)

@@ -13,7 +13,7 @@ from kvorum.messages.access import AUTH_ENABLED, USERS
 from kvorum.messages.client import STALE, Forward, Login, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
 from tests.kv.conftest import FOLLOWER, Node, get, open_session, put
-from tests.kv.server.users import ANN, GUESS, KEY, OPERATOR_SECRET, OTHER, SECRET, change
+from tests.kv.server.users import ANN, KEY, OPERATOR_SECRET, OTHER, SECRET, change, guesses
 
 ADMIN = b"\0admin"
 
@@ -90,9 +90,9 @@ def test_a_follower_either_redirects_a_request_without_a_login_or_records_it(lea
 
 
 def test_a_throttled_login_through_a_gateway_is_recorded(leader):
-    guesses = [Login(2, "ann", GUESS)] * (FAILED_LOGINS_MAX + 1)
+    logins = guesses("ann", FAILED_LOGINS_MAX + 1)
 
-    leader.send(OTHER, Forward(1, OPERATOR_SECRET.hex(), "::2"), *guesses)
+    leader.send(OTHER, Forward(1, OPERATOR_SECRET.hex(), "::2"), *logins)
 
     assert records(leader) == [("user:ann", "::2", "login", "overloaded", 1)]
 
