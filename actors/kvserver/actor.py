@@ -45,8 +45,9 @@ KVSERVER = b"kvserver"
 TIMED_FRAME_BYTES_MIN = 2_048
 """The minimum size of a client frame whose processing time is measured.
 
-A client that keeps sending frames that are slow to process is disconnected. Valid writes do not
-count, because fair queueing already keeps them from delaying other clients.
+A client that keeps sending frames that are slow to process is disconnected. Admitted reads and
+writes do not count, because honest clients send large ones too, and fair queueing bounds the delay
+that they cause.
 """
 
 TICK_MS = 50
@@ -211,11 +212,11 @@ class KVServerActor(Actor):
         self._client_frames += 1
         client, frame = frames
         server, is_timed = self._server, len(frame) >= TIMED_FRAME_BYTES_MIN
-        writes = server.admitted_writes if is_timed else 0
+        admitted = server.admitted_requests if is_timed else 0
         started_s = time.thread_time() if is_timed else 0.0
         if not server.on_frame(client, frame):
             self._inbox.on_malformed(client, len(frame))
-        if is_timed and server.admitted_writes == writes:
+        if is_timed and server.admitted_requests == admitted:
             self._inbox.on_decoded(client, time.thread_time() - started_s)
 
     def _on_raft(self, frames: list[bytes]) -> None:

@@ -3,10 +3,15 @@
 The fair queue of proposals shares the log by the size of the requests. That is not enough, because
 a small request can take seconds to apply, which is known only afterwards. Pauses are local to the
 leader, so they can use its clock (decision 0054).
+
+An application's processes share an account, so a pause at first covers only the session that did
+the work. It spreads to the whole account if another of its sessions begins a long entry meanwhile.
+Changing sessions therefore gains a client nothing.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
+from typing import NamedTuple
 
 from ...messages.client import Operation
 from ..commands import OPCODE
@@ -25,7 +30,7 @@ also takes time to decode, replicate and flush.
 """
 
 _EXEMPT_OPCODES = opcodes_where(lambda spec: spec.runs_while_paused)
-"""A paused account may still send writes that read no stored value, and release its locks."""
+"""A paused session may still send writes that read no stored value, and release its locks."""
 
 
 def is_long(cost: EntryCost) -> bool:
@@ -33,16 +38,24 @@ def is_long(cost: EntryCost) -> bool:
     return cost.steps >= LONG_STEPS
 
 
+class _Pause(NamedTuple):
+    until_ms: int
+    session: int | None  # None if all sessions of the account are paused
+
+    def covers(self, session: int, now_ms: int) -> bool:
+        return now_ms < self.until_ms and self.session in (None, session)
+
+
 class Pauses:
     """The accounts that have to leave one region's log to others, and for how long."""
 
     def __init__(self) -> None:
-        self._until_ms: dict[bytes, int] = {}  # by account
+        self._pauses: dict[bytes, _Pause] = {}  # by account
 
     def on_long_entry(
         self, cost: EntryCost, writes: Batch, readers: Collection[bytes], now_ms: int
     ) -> None:
-        """Pause the accounts that made a log entry long, if anybody else has waited for it.
+        """Pause the sessions that made a log entry long, if anybody else has waited for it.
 
         Args:
             cost: What applying the entry took.
@@ -53,24 +66,35 @@ class Pauses:
         waiting = {pending.account for pending in writes}.union(readers)
         if len(waiting) < 2:
             return
-        self._until_ms = {account: ms for account, ms in self._until_ms.items() if ms > now_ms}
-        for account, steps in _steps_by_account(cost, writes).items():
+        # A pause that has ended during the entry still counts, because the entry has evaded it.
+        began_ms = now_ms - cost.duration_ms
+        self._pauses = {key: each for key, each in self._pauses.items() if each.until_ms > began_ms}
+        for account, steps_by_session in _steps_by_account(cost, writes).items():
+            steps = steps_by_session.total()
             if steps >= LONG_STEPS:
+                ((session, _),) = steps_by_session.most_common(1)
                 used_ms = cost.duration_ms * steps // cost.steps
-                start_ms = self._until_ms.get(account, now_ms)
-                self._until_ms[account] = start_ms + PAUSE_FACTOR * used_ms
+                self._add_pause(account, session, PAUSE_FACTOR * used_ms, now_ms)
 
-    def delays(self, account: bytes, operations: Iterable[Operation], now_ms: int) -> bool:
-        """Return whether a request has to wait until its account's pause is over."""
-        if account not in self._until_ms or now_ms >= self._until_ms[account]:
+    def delays(
+        self, account: bytes, session: int, operations: Iterable[Operation], now_ms: int
+    ) -> bool:
+        """Return whether a request has to wait until a pause is over."""
+        if account not in self._pauses or not self._pauses[account].covers(session, now_ms):
             return False
         return any(operation[OPCODE] not in _EXEMPT_OPCODES for operation in operations)
 
+    def _add_pause(self, account: bytes, session: int, duration_ms: int, now_ms: int) -> None:
+        earlier = self._pauses.get(account, _Pause(now_ms, session))
+        until_ms = max(earlier.until_ms, now_ms) + duration_ms
+        self._pauses[account] = _Pause(until_ms, session if session == earlier.session else None)
 
-def _steps_by_account(cost: EntryCost, writes: Batch) -> Counter[bytes]:
+
+def _steps_by_account(cost: EntryCost, writes: Batch) -> dict[bytes, Counter[int]]:
+    """Return each account's work in an entry, by session."""
     accounts = {pending.session: pending.account for pending in writes}
-    steps = Counter[bytes]()
+    steps = defaultdict[bytes, Counter[int]](Counter)
     for (session, _), its_steps in cost.steps_by_request.items():
         if session in accounts:
-            steps[accounts[session]] += its_steps
+            steps[accounts[session]][session] += its_steps
     return steps

@@ -253,9 +253,9 @@ class Writes:
             return
         self._replica.outbox.replies += [(client, Busy(0, self._replica.id)) for client in waiting]
 
-    def is_paused(self, account: bytes, operations: Sequence[Operation]) -> bool:
+    def is_paused(self, account: bytes, session: int, operations: Sequence[Operation]) -> bool:
         """Return whether a request must be postponed, because its account has made others wait."""
-        return self._pauses.delays(account, operations, self._replica.timers.now_ms)
+        return self._pauses.delays(account, session, operations, self._replica.timers.now_ms)
 
     def postpone(self, client: bytes, session: int, sequence: int) -> None:
         """Make a paused client repeat a write later. `Busy` restarts a clerk's default timeout."""
@@ -273,7 +273,7 @@ class Writes:
         def must_wait(pending: Pending) -> bool:
             request = pending.request
             operations = request.operations if isinstance(request, SessionWrite) else ()
-            return self.is_paused(pending.account, operations)
+            return self.is_paused(pending.account, pending.session, operations)
 
         for pending in self._proposals.drop_queued(must_wait):
             self.postpone(pending.client, pending.session, pending.number)

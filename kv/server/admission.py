@@ -57,13 +57,14 @@ class Admission:
         audit: Records denied requests.
 
     Attributes:
-        valid_writes: The number of write requests that have passed the checks or were postponed.
+        valid_requests: The number of reads, watches and writes that have passed the checks, or were
+            postponed.
     """
 
     def __init__(
         self, system: SystemReplica, logins: Logins, limits: Limits, audit: Auditor
     ) -> None:
-        self.valid_writes = 0
+        self.valid_requests = 0
         self._system = system
         self._logins = logins
         self._audit = audit
@@ -99,7 +100,7 @@ class Admission:
         if operations and operations[0][OPCODE] == _PREPARE:
             if self._is_penalized(replica, client, user, request):
                 self._refuse_write(replica, client, request, 0, ErrorCode.SHARE_EXCEEDED)
-                self.valid_writes += 1  # or a clerk's retries would count as a flood
+                self.valid_requests += 1  # or a clerk's retries would count as a flood
                 return None
             guard = system.auth.guard(user)
             operations = (limit_lock(operations[0], guard), *operations[1:])
@@ -122,7 +123,7 @@ class Admission:
             changes_members,
             frame_bytes,
         )
-        self.valid_writes += 1
+        self.valid_requests += 1
         return pending if region.writes.admit(pending) else None
 
     def admit_read(
@@ -143,6 +144,7 @@ class Admission:
         if code := self._check_read(replica, client, operations, validator):
             replica.refuse(client, 0, request.request_id, code)
             return False
+        self.valid_requests += 1
         if isinstance(request, ReadRequest):
             region.reads.submit(client, request, size + OPERATION_OVERHEAD_BYTES * len(operations))
         else:
@@ -191,9 +193,9 @@ class Admission:
             replica.outbox.replies.append((client, response))
         elif not replica.is_leader:
             replica.redirect(client, session, first_sequence)
-        elif region.writes.is_paused(account, operations):
+        elif region.writes.is_paused(account, session, operations):
             region.writes.postpone(client, session, first_sequence)
-            self.valid_writes += 1
+            self.valid_requests += 1
         elif may_be_kept_out and (code := restores.sharded_error(system, session, operations)):
             replica.refuse(client, session, first_sequence, code)
         else:

@@ -217,9 +217,9 @@ class Server:
         return not any(replica.is_leader or replica.state.is_flushing for replica in replicas)
 
     @property
-    def admitted_writes(self) -> int:
-        """The number of write requests that have passed the checks or were postponed."""
-        return self._admission.valid_writes
+    def admitted_requests(self) -> int:
+        """The number of reads, watches and writes that have passed the checks or were postponed."""
+        return self._admission.valid_requests
 
     def needs_snapshot(self, region_id: int, snapshot: Snapshot) -> bool:
         """Return whether this node is behind a snapshot that it needs to do its part in a quorum.

@@ -2,6 +2,7 @@
 
 from tests.mutants import (
     clerk,
+    defences,
     durability,
     elections,
     leases,
@@ -18,6 +19,7 @@ from tests.mutants import (
 
 MUTANTS = (
     *clerk.MUTANTS,
+    *defences.MUTANTS,
     *durability.MUTANTS,
     *elections.MUTANTS,
     *replication.MUTANTS,

@@ -1,5 +1,6 @@
 """One write does a bounded amount of work, and its account then lets others have their turn."""
 
+from itertools import count
 from typing import Any
 
 import pytest
@@ -8,6 +9,7 @@ from kvorum import TooLarge, op
 from kvorum.kv.commands import work
 from kvorum.kv.commands.two_phase import Decide, Finish, Prepare, RegionIds
 from kvorum.kv.region import pauses
+from kvorum.kv.server.logins import Logins
 from kvorum.messages.errors import ErrorCode
 from tests.kv.direct import SLICED_LIMITS, DirectCluster
 from tests.kv.server.sharded import REGION, SPACE, SYSTEM, Sharded, part
@@ -147,3 +149,66 @@ def test_a_pause_needs_a_victim_and_spares_plain_puts_and_default_timeouts(store
 
     assert store.wait(store.submit(long, idle_timeout_s=1)).succeeded
     assert refusals[ErrorCode.OVERLOADED] > 5
+
+
+# The sessions of one user
+
+LONG = op.txn([EXIST] * 8)
+SHORT = op.increment("hits")  # it is not exempt from pauses
+
+
+@pytest.fixture
+def shared(store, monkeypatch):
+    """A store in which the clients app/1, app/2 and so on are sessions of the user app."""
+    monkeypatch.setattr(pauses, "LONG_STEPS", KEYS)
+    monkeypatch.setattr(Logins, "account_of", lambda _, client: client.partition(b"/")[0])
+    monkeypatch.setattr(work, "WRITE_STEPS_MAX", 100 * KEYS)
+    store.turn_ms = 100
+    return store
+
+
+def delay_another_user(store, client: str) -> None:
+    """Apply a long write, for which another user's put waits."""
+    call = store.submit(LONG, client)
+    store.run_until(lambda: store.node.region.applier.has_work)
+    store.submit(op.put("other", ""), "modest")
+    store.wait(call)
+
+
+def is_paused(store, client: str) -> bool:
+    refusals = store.node.server._outbox.refusals
+    before = refusals[ErrorCode.OVERLOADED]
+    store.call(SHORT, client)
+    return bool(refusals[ErrorCode.OVERLOADED] > before)
+
+
+def test_a_long_write_pauses_only_its_session(shared):
+    for client in "app/cleaner", "app/web", "modest":
+        shared.call(SHORT, client)
+
+    delay_another_user(shared, "app/cleaner")
+
+    assert not is_paused(shared, "app/web")
+    assert is_paused(shared, "app/cleaner")
+
+
+@pytest.mark.parametrize("spacing", [0, 1, 2, 3, 5, 8, 13, 21])
+@pytest.mark.parametrize("concurrency", [1, 2])
+def test_others_keep_half_of_the_time_beside_a_new_session_for_each_long_write(
+    shared, spacing, concurrency
+):
+    sessions = (f"app/{number}" for number in count())
+    calls = [shared.submit(LONG, next(sessions)) for _ in range(concurrency)]
+    modest = shared.submit(op.put("other", ""), "modest")
+    turns, blocked_turns, idle_turns = 400, 0, 0
+
+    for _ in range(turns):
+        shared.turn()
+        blocked_turns += shared.node.region.applier.has_work
+        if modest.outcome:
+            modest = shared.submit(op.put("other", ""), "modest")
+        idle_turns = idle_turns + 1 if all(call.outcome for call in calls) else 0
+        if idle_turns > spacing:
+            calls = [shared.submit(LONG, next(sessions)) for _ in range(concurrency)]
+
+    assert turns / 10 < blocked_turns < turns / 2

@@ -12,10 +12,16 @@ from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.two_phase import Decide, Finish, Prepare, RegionIds, Vote
 from kvorum.kv.state.machine import StateMachine
-from kvorum.kv.state.sharded.two_phase_locks import OVERDUE_MS, OVERDUE_REFUSALS, YIELD_MS
+from kvorum.kv.state.sharded.two_phase_locks import (
+    BAN_FACTOR,
+    OVERDUE_MS,
+    OVERDUE_REFUSALS,
+    YIELD_MS,
+)
 from kvorum.messages.client import OpenSession, WriteRequest
 from kvorum.messages.client_codec import encode as encode_frame
 from kvorum.messages.errors import ErrorCode
+from kvorum.messages.local import Slowness
 from tests.kv.server.sharded import OK, REFUSED, REGION, SPACE, SYSTEM, Sharded, part
 
 LOCKED = ErrorCode.LOCKED
@@ -131,6 +137,18 @@ def test_overlapping_read_locks_do_not_keep_a_key_from_expiring(user):
     assert 100 < contest.wait_ms(lambda: deadlines.earliest_ms is None) < WAIT_MS_MAX
 
 
+def test_a_user_who_cannot_write_does_not_starve_an_expiry_in_a_slow_cluster():
+    node = Sharded()
+    node.server.on_raft(Slowness(300))  # an abandoned lock now lasts for eight seconds
+    deadlines = node.server.regions[REGION].machine.deadlines
+    assert node.write(b"writer", part(op.put("k", "", ttl=4))) == OK
+
+    while deadlines.earliest_ms is not None:
+        assert node.now_ms < 20_000
+        node.prepare(b"reader", op.get("k"))
+        node.run(600)
+
+
 @pytest.mark.parametrize("victim", ["count", "barrier"])
 def test_overlapping_write_locks_on_a_users_own_keys_do_not_starve_a_reader_of_all(victim):
     node = Sharded()
@@ -223,6 +241,27 @@ def test_a_ban_forbids_only_barriers_and_keys_that_the_user_may_not_write():
     assert try_all() == [True] * 4
 
 
+@pytest.mark.parametrize("user", [b"reader", b"neighbor"])
+def test_a_slow_reader_is_banned_for_twice_its_locks_age_even_if_it_cannot_write(user):
+    node = Sharded()
+    node.prepare(user, op.get("k"), transaction=77)
+    node.run(400)
+    make_overdue(node)
+    node.write(user, Finish(77, 1))
+    assert node.put() == OK
+
+    wait_ms = Contest(node).wait_ms(Locker(node, user, READ).step)
+
+    assert BAN_FACTOR * 400 < wait_ms < BAN_FACTOR * 600
+
+
+def test_a_banned_reader_keeps_its_lock_for_the_usual_grace():
+    node = Sharded()
+    node.prepare(b"reader", op.get("k"))
+
+    assert 2_000 <= Contest(node).wait_ms(lambda: node.put() == OK) < WAIT_MS_MAX
+
+
 # Admission
 
 
@@ -299,7 +338,7 @@ def test_a_refused_prepare_does_not_count_as_a_flood():
     node = Sharded()
     node.prepare(b"neighbor", op.get("k"))
     make_overdue(node)
-    before = node.server.admitted_writes
+    before = node.server.admitted_requests
 
     assert node.prepare(b"neighbor", op.get("k")) == REFUSED
-    assert node.server.admitted_writes == before + 1
+    assert node.server.admitted_requests == before + 1

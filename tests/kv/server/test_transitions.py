@@ -166,7 +166,7 @@ def test_a_client_without_a_login_gets_only_what_anyone_may_ask_for(start, role,
         ((_, response),) = replies
         assert isinstance(response, ErrorResponse), request
         assert response.code in REFUSALS, request
-    assert not node.server.admitted_writes and not node.server.bad_frames
+    assert not node.server.admitted_requests and not node.server.bad_frames
 
 
 @pytest.mark.parametrize("start", [joining, replaying])
