@@ -22,7 +22,7 @@ from ...kv.clerk.watch import Position
 from ...kv.commands.scan import PINNED, Scan
 from ...kv.commands.watch import NOW, Changes
 from ..base import AnyLink
-from ..errors import Compacted
+from ..errors import Compacted, KvorumError
 from ..hints import ProcessLocal
 from ..watch import BaseWatch
 
@@ -166,11 +166,17 @@ class Contents:
 
 
 class BaseMirror:
-    """The state of a snapshot that is kept up to date, in one process and from one cluster."""
+    """The state of a snapshot that is kept up to date, in one process and from one cluster.
+
+    Attributes:
+        stop_reason: Why the mirror has ended for good, or "" while it runs.
+        refusal: The error with which the cluster refuses it, until it has reloaded its keys.
+    """
 
     def __init__(self, link: AnyLink, prefix: Text, inherited: CacheSnapshot | None) -> None:
         self.contents = Contents(prefix, inherited)
         self.stop_reason = ""
+        self.refusal: KvorumError | None = None
         self._prefix = prefix
         self._watch: BaseWatch | None = None
         self._finalizer: weakref.finalize[[], object] | None = None

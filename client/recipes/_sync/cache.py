@@ -5,11 +5,13 @@ import logging
 import math
 import time
 from contextlib import suppress
+from copy import copy
 from typing import Self
 
 from ....concurrency.groups import Group
 from ....kv.clerk.op import Text
 from ....kv.clerk.watch import encode_cursor
+from ....platforms.clocks import monotonic
 from ..._sync.link import drive
 from ...errors import (
     ClerkClosed,
@@ -20,6 +22,7 @@ from ...errors import (
     Unavailable,
     UsageError,
 )
+from ...watch import Watch
 from ..cache_contents import BaseCache, BaseMirror, CacheSnapshot
 from .base import ClerkLike, check_clerk
 
@@ -27,6 +30,15 @@ logger = logging.getLogger("kvorum")
 
 RETRY_S = 0.1
 """The pause before a cache tries again to follow changes."""
+
+REFUSED_RETRY_S = 1.0
+"""The same pause while the cluster refuses the cache, which lasts until an operator acts."""
+
+TRIAL_S = 0.5
+"""How long a refused cache waits for a new watch to fail. A node does not acknowledge a watch.
+
+If the refusal takes longer, the cache reloads its keys in vain, and serves them until it arrives.
+"""
 
 RELOAD_S = 1.0
 """How long a forked child waits for the cluster, before it serves the keys that it inherited."""
@@ -50,10 +62,14 @@ class _Mirror(BaseMirror):
 
     def successor(self) -> _Mirror:
         """Start the mirror that replaces this outdated one."""
-        if self.is_redirected or self.stop_reason:
+        if self.is_redirected or self.stop_reason or self.refusal is not None:
             self.stop()
             return _Mirror(self._clerk, self._prefix).start()
-        return _Mirror(self._clerk, self._prefix, self.contents.snapshot).resume()
+        try:
+            return _Mirror(self._clerk, self._prefix, self.contents.snapshot).resume()
+        except KvorumError:
+            self.stop()  # or a later outage would make the refused child serve the inherited keys
+            raise
 
     def resume(self) -> Self:
         """Like `start`, but keep the inherited keys if the cluster is unavailable."""
@@ -70,29 +86,59 @@ class _Mirror(BaseMirror):
                         self._apply_events()
                         return
                     drive(self.contents.load(math.inf), self._clerk.call)
-                except _TEMPORARY:
-                    time.sleep(RETRY_S)
-        except KvorumError as error:
-            if not isinstance(error, ClerkClosed):
-                logger.error("the cache of %r has stopped: %s", self._prefix, error)  # noqa: TRY400 - expected
+                except ClerkClosed:
+                    raise
+                except KvorumError as error:
+                    if not isinstance(error, _TEMPORARY):
+                        self._on_refused(error)
+                    time.sleep(RETRY_S if self.refusal is None else REFUSED_RETRY_S)
+        except ClerkClosed as error:
             self.stop_reason = self.stop_reason or error.message
         finally:
             self.stop_reason = self.stop_reason or "the cache has stopped following changes"
 
+    def _on_refused(self, error: KvorumError) -> None:
+        is_new = self.refusal is None
+        self.refusal = copy(error)  # without its traceback
+        if is_new:
+            logger.warning("the cache of %r was refused, and will retry: %s", self._prefix, error)
+
     def _apply_events(self) -> None:
-        cursor = encode_cursor(self._clerk.target.space, self.contents.snapshot.positions)
+        # After a refusal, the positions may be those of a space that has been dropped.
+        cursor = None
+        if self.refusal is None:
+            cursor = encode_cursor(self._clerk.target.space, self.contents.snapshot.positions)
         with self._clerk.watch(self._prefix, cursor=cursor) as watch:
             self._watch = watch
+            if self.refusal is not None:
+                self._recover(watch)
             while not self.stop_reason and (events := watch.poll_batch()):
                 positions = watch._loop.positions  # noqa: SLF001 - not for applications
                 self.contents.publish(positions, events)
+
+    def _recover(self, watch: Watch) -> None:
+        """Reload the keys and end the refusal, unless a new watch is refused too.
+
+        The watch comes first, because a load succeeds even at the quota of watches.
+        """
+        deadline = monotonic() + TRIAL_S
+        while not self.stop_reason and monotonic() < deadline:
+            watch.poll_batch(deadline - monotonic())  # the load includes these events
+        if not self.stop_reason:
+            drive(self.contents.load(), self._clerk.call)
+            self.refusal = None
+            logger.info("the cache of %r has recovered", self._prefix)
 
 
 class Cache[V = bytes](BaseCache[V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
-    Keys include the prefix. Reading after the watch has stopped raises `ClerkClosed`, instead of
-    returning stale data. A cache that nothing refers to closes itself, as a file does.
+    Keys include the prefix. Once the cache or its clerk is closed, reading raises `ClerkClosed`. A
+    cache that nothing refers to closes itself, as a file does.
+
+    While the cluster refuses the cache, reading raises that error instead of returning stale data:
+    for example `PermissionDenied`, `NoSuchSpace` or `QuotaExceeded`. The cache tries again every
+    second, and recovers by itself.
 
     With a blocking clerk, the first use opens the cache. If that fails, as with `Unavailable`, the
     next use tries again. With asyncio, a read cannot wait, so it raises `UsageError` before `open`.
@@ -148,4 +194,7 @@ class Cache[V = bytes](BaseCache[V]):
 def _require_running(mirror: BaseMirror) -> BaseMirror:
     if mirror.stop_reason:
         raise ClerkClosed(mirror.stop_reason)
+    refusal = mirror.refusal
+    if refusal is not None:
+        raise copy(refusal)  # raising the same object again would lengthen its traceback
     return mirror
