@@ -344,8 +344,10 @@ class AsyncJobRunner:
                     return
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)
-                is_hopeless = isinstance(error, ClerkClosed | NoSuchSpace | PermissionDenied)
-                if is_hopeless or (self.is_stopping and monotonic() >= give_up_at):
+                is_hopeless = isinstance(error, ClerkClosed | NoSuchSpace)
+                # A user without its role can still renew the claim, and would block the job.
+                has_deadline = self.is_stopping or isinstance(error, PermissionDenied)
+                if is_hopeless or (has_deadline and monotonic() >= give_up_at):
                     return
                 await asyncio.sleep(RETRY_S)
 

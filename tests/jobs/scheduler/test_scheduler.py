@@ -10,10 +10,11 @@ from queue import SimpleQueue
 
 import pytest
 
-from kvorum import QuotaExceeded, UsageError
+from kvorum import Clerk, QuotaExceeded, UsageError
 from kvorum.jobs import AsyncScheduler, Run, Scheduler
 from kvorum.jobs.scheduler.keys import JobStore
 from tests.client.conftest import run_in_fork
+from tests.support.secured import LOGIN, ROLE, USER, secured_cluster
 from tests.support.waiting import until
 
 WAIT_S = 30
@@ -156,6 +157,32 @@ def test_stop_gives_up_on_an_outcome_that_the_cluster_keeps_refusing(clerk, monk
     scheduler.every(0.1, name="job")(lambda: monkeypatch.setattr(JobStore, "save", refuse))
     scheduler.start()
     assert was_refused.wait(WAIT_S) and scheduler.stop(timeout=WAIT_S)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("ttl", "outcomes"), [(10, ["succeeded"]), (2, ["lost", "succeeded"])], ids=["brief", "lasting"]
+)
+def test_a_run_waits_for_a_revoked_role_for_one_ttl(caplog, ttl, outcomes):
+    with secured_cluster() as (cluster, operator), Clerk(cluster.endpoints, login=LOGIN) as db:
+        scheduler = Scheduler(db, "revoked", ttl=ttl)
+
+        @scheduler.cron("@yearly")
+        def job(run):
+            if run.attempt == 1:
+                operator.admin.revoke_role(USER, ROLE)
+
+        def recorded() -> list[str]:
+            return [attempt.outcome for attempt in Scheduler(operator, "revoked").history("job")]
+
+        with scheduler:
+            scheduler.trigger("job")
+            until(lambda: "could not record the outcome" in caplog.text)
+            if "lost" in outcomes:
+                until(lambda: not operator.leases())
+            operator.admin.grant_role(USER, ROLE)
+            until(lambda: "succeeded" in recorded())
+        assert recorded() == outcomes
 
 
 def test_the_later_process_stores_its_schedule_again_after_a_firing_or_a_removal(clerk):
