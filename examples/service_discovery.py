@@ -7,7 +7,6 @@ python service_discovery.py find web
 import random
 import sys
 import time
-from contextlib import suppress
 
 from kvorum import Clerk, KvorumError
 
@@ -18,10 +17,14 @@ TTL_S = 5
 def register(db: Clerk, service: str, address: str) -> None:
     """Keep an address registered for as long as this process lives."""
     while True:  # register again if the lease was lost to a pause or a partition
-        with suppress(KvorumError), db.lease(TTL_S) as lease:
-            db.put(f"services/{service}/{address}", "", lease=lease)
-            while not lease.is_lost:
-                time.sleep(1)
+        try:
+            with db.lease(TTL_S) as lease:
+                db.put(f"services/{service}/{address}", "", lease=lease)
+                while not lease.is_lost:
+                    time.sleep(1)
+        except KvorumError as error:
+            print(f"cannot register: {error}", file=sys.stderr)
+            time.sleep(1)  # a refusal, such as PermissionDenied, is immediate
 
 
 def find(db: Clerk, service: str) -> None:
@@ -29,8 +32,11 @@ def find(db: Clerk, service: str) -> None:
     prefix = f"services/{service}/"
     with db.cache(prefix) as instances:
         while True:
-            addresses = [key.decode().removeprefix(prefix) for key in instances]
-            print(random.choice(addresses or ["none"]), flush=True)
+            try:
+                addresses = [key.decode().removeprefix(prefix) for key in instances]
+                print(random.choice(addresses or ["none"]), flush=True)
+            except KvorumError as error:  # the cache recovers by itself
+                print(f"cannot find {service}: {error}", file=sys.stderr)
             time.sleep(1)
 
 

@@ -18,7 +18,7 @@ from typing import Any
 from fastapi import FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 
-from kvorum import AsyncCache, AsyncClerk, KvorumError, Overloaded, Unavailable
+from kvorum import AsyncCache, AsyncClerk, KvorumError
 
 SESSION_TTL = timedelta(minutes=30)
 STARTUP_S = 3
@@ -31,7 +31,7 @@ async def open_config() -> AsyncCache[Any]:
     while True:
         try:
             return await db.cache("config/").open()
-        except (Overloaded, Unavailable) as error:
+        except KvorumError as error:  # an outage, or a refusal that an operator can undo
             logger.warning("waiting for the cluster: %s", error)
             await asyncio.sleep(1)
 
@@ -68,7 +68,10 @@ async def hello(session_id: str) -> str:
     session = await db.get(f"session/{session_id}")
     if session is None:
         raise HTTPException(HTTPStatus.UNAUTHORIZED, "the session has expired")
-    config = await asyncio.shield(app.state.config)  # a local copy, which costs no request
+    is_open, _ = await asyncio.wait([app.state.config], timeout=STARTUP_S)
+    if not is_open:
+        raise HTTPException(HTTPStatus.SERVICE_UNAVAILABLE, "the configuration cannot be loaded")
+    config = app.state.config.result()  # a local copy, which costs no request
     # The TTL starts with a user's first request, which makes this a fixed one-minute window.
     hits = await db.increment(f"hits/{session['user']}", ttl=60)
     if hits > config.get("config/requests_per_minute", 100):

@@ -5,18 +5,21 @@ import os
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from random import Random
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
 
-from kvorum import Cluster, op
+from kvorum import Clerk, Cluster, op
 from kvorum.jobs import Queue
 from tests import ROOT
+from tests.support.secured import LOGIN, ROLE, USER, secured_cluster
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
@@ -31,11 +34,13 @@ def start(cluster: Cluster, clerk) -> Iterator[Start]:
     environment = {**os.environ, "KVORUM_ENDPOINTS": ",".join(cluster.endpoints)}
     with ExitStack() as running:
 
-        def start(*arguments: object, pass_fds: tuple[int, ...] = ()) -> subprocess.Popen[str]:
+        def start(
+            *arguments: object, pass_fds: tuple[int, ...] = (), **variables: str
+        ) -> subprocess.Popen[str]:
             process = subprocess.Popen(
                 [sys.executable, *map(str, arguments)],
                 cwd=ROOT / "examples",
-                env=environment,
+                env=environment | variables,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,
@@ -46,6 +51,15 @@ def start(cluster: Cluster, clerk) -> Iterator[Start]:
             return process
 
         yield start
+
+
+@pytest.fixture
+def revoked(start: Start) -> Iterator[tuple[Start, Clerk]]:
+    """Return a `start` whose user has lost its role, and the clerk of the cluster's operator."""
+    with secured_cluster() as (cluster, operator):
+        operator.admin.revoke_role(USER, ROLE)
+        (endpoint,) = cluster.endpoints
+        yield partial(start, KVORUM_ENDPOINTS=endpoint, KVORUM_USER=":".join(LOGIN)), operator
 
 
 def serve(start: Start, command: str) -> str:
@@ -103,6 +117,20 @@ def test_fastapi_service_waits_for_the_cluster_at_startup(start, cluster, capfd)
     assert fetch(f"{url}/hello/{session}") == "Hello, bob"
 
 
+def test_fastapi_service_opens_its_cache_after_a_refusal_at_startup(revoked):
+    start, operator = revoked
+    for access in "read", "write":
+        operator.admin.grant_permission("sessions", access, "session/")
+    operator.admin.grant_role(USER, "sessions")
+    url = serve(start, "-m uvicorn --log-level warning --fd {} web_service:app")
+    hello = f"{url}/hello/{fetch(f'{url}/login/ann', 'POST')}"
+    assert fetch(hello) == 503
+
+    operator.admin.grant_role(USER, ROLE)
+
+    until(lambda: fetch(hello) == "Hello, ann")
+
+
 def test_preloaded_gunicorn_workers_survive_a_leader_kill(start, cluster, clerk):
     url = serve(start, "-m gunicorn --preload --workers 3 --bind fd://{} prefork_worker:app")
     invoices: list[str] = []
@@ -138,6 +166,29 @@ def test_dead_service_disappears_from_discovery(start):
     until(lambda: client.stdout.readline() == "10.0.0.7:80\n")
     service.kill()
     until(lambda: client.stdout.readline() == "none\n")
+
+
+def test_service_discovery_pauses_during_a_refusal_and_outlives_it(revoked, capfd):
+    start, operator = revoked
+    errors: list[str] = []
+
+    def count(text: str) -> int:
+        errors.append(capfd.readouterr().err)
+        return "".join(errors).count(text)
+
+    started = time.monotonic()
+    start("service_discovery.py", "register", "web", "10.0.0.7:80")
+    until(lambda: count("cannot register") >= 3)
+    assert time.monotonic() - started >= 2
+
+    operator.admin.grant_role(USER, ROLE)
+    client = start("service_discovery.py", "find", "web")
+    until(lambda: client.stdout.readline() == "10.0.0.7:80\n")
+    operator.admin.revoke_role(USER, ROLE)
+    until(lambda: count("cannot find"))
+    operator.put("services/web/10.0.0.8:80", "")
+    operator.admin.grant_role(USER, ROLE)
+    until(lambda: client.stdout.readline() == "10.0.0.8:80\n")
 
 
 def test_cron_continues_on_another_host(start, tmp_path):
