@@ -1,4 +1,4 @@
-"""Starts the nodes for etcd's tests by forking, which skips most of a second of imports each."""
+"""Starts the nodes of `cluster` by forking, which skips most of a second of imports each."""
 
 import argparse
 import os
