@@ -22,7 +22,7 @@ raft:  # elections and leadership; § refers to the Raft paper
   lease_reads: false            # skip the heartbeat round on reads; trusts clocks (thesis §6.4.1)
 
 replication:  # log compaction
-  log_trailing_entries: 10000  # kept in the log; a follower that misses more needs a snapshot
+  log_trailing_entries: 10000  # kept, up to 32 MiB; a follower that misses more needs a snapshot
 
 limits:  # client requests; see docs/reference/limits.md
   value_bytes_max: 1572864  # 1.5 MiB, as in etcd; at most 16 MiB. Requests may be 512 KiB larger
