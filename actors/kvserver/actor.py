@@ -46,8 +46,8 @@ TIMED_FRAME_BYTES_MIN = 2_048
 """The minimum size of a client frame whose processing time is measured.
 
 A client that keeps sending frames that are slow to process is disconnected. Admitted reads and
-writes do not count, because honest clients send large ones too, and fair queueing bounds the delay
-that they cause.
+writes do not count, because honest clients send large ones too. They can slow others down, but
+every connection still gets its turn.
 """
 
 TICK_MS = 50
