@@ -166,6 +166,7 @@ class Backup:
             except DiskFull as error:
                 if error.code is not ErrorCode.SHARE_EXCEEDED:
                     raise BackupError(_full_disk_message(names)) from error
+                # The disk is not full. The user is banned or over its share, which soon ends.
                 timeout = _next_timeout(timeout, _REFUSED_CUT_MESSAGE, error)
                 continue
             except (Unavailable, Overloaded, Conflict) as error:

@@ -6,7 +6,7 @@ leader, so they can use its clock (decision 0054).
 
 An application's processes share an account, so a pause at first covers only the session that did
 the work. It spreads to the whole account if another of its sessions begins a long entry meanwhile.
-Changing sessions therefore gains a client nothing.
+The pauses then add up, so a client cannot shorten them by changing sessions.
 """
 
 from collections import Counter, defaultdict
@@ -66,7 +66,7 @@ class Pauses:
         waiting = {pending.account for pending in writes}.union(readers)
         if len(waiting) < 2:
             return
-        # A pause that has ended during the entry still counts, because the entry has evaded it.
+        # Keep each pause during which the entry began, even if that pause has ended by now.
         began_ms = now_ms - cost.duration_ms
         self._pauses = {key: each for key, each in self._pauses.items() if each.until_ms > began_ms}
         for account, steps_by_session in _steps_by_account(cost, writes).items():

@@ -17,10 +17,10 @@ LOGINS_MAX = 65_536
 """The maximum number of authenticated connections. At the limit, a new login evicts the oldest."""
 
 FAILED_LOGINS_MAX = 10
-"""The distinct wrong secrets per user per second. Further password logins fail with OVERLOADED.
+"""How many different wrong secrets a node checks for one user in a second.
 
-Repeating a wrong secret is no guess, so it counts only once a second. Processes that keep retrying
-an outdated password would otherwise keep out those that have the new one.
+Further password logins fail with OVERLOADED. A repeated wrong secret counts only once a second, or
+processes that keep retrying an outdated password would keep out those that have the new one.
 
 Logins that use a random login key instead of a password are not throttled, so that an attacker
 cannot lock out the users who have such a key.
@@ -127,7 +127,8 @@ class Logins:
             self._respond(client, ErrorResponse(0, request_id, ErrorCode.OVERLOADED, ""))
             return
         if not matches_any(secret, self._digests(name)):
-            if not is_throttled:  # keys are still checked, and remembering them would have no bound
+            # Login keys get here even while throttled. Remembering each would have no bound.
+            if not is_throttled:
                 self._count_guess(name, secret, now_ms)
             self._audit.on_login(client, name, ErrorCode.INVALID_CREDENTIALS)
             code = ErrorCode.IMPORTING if is_closed else ErrorCode.INVALID_CREDENTIALS

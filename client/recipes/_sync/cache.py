@@ -32,12 +32,12 @@ RETRY_S = 0.1
 """The pause before a cache tries again to follow changes."""
 
 REFUSED_RETRY_S = 1.0
-"""The same pause while the cluster refuses the cache, which lasts until an operator acts."""
+"""Replaces `RETRY_S` while the cluster refuses the cache. A refusal can last for hours."""
 
 TRIAL_S = 0.5
 """How long a refused cache waits for a new watch to fail. A node does not acknowledge a watch.
 
-If the refusal takes longer, the cache reloads its keys in vain, and serves them until it arrives.
+If the watch's error arrives later than that, the cache reloads and briefly serves current keys.
 """
 
 RELOAD_S = 1.0
@@ -61,14 +61,16 @@ class _Mirror(BaseMirror):
         return self
 
     def successor(self) -> _Mirror:
-        """Start the mirror that replaces this outdated one."""
+        """Start the mirror that replaces this one after a fork, or in another cluster."""
         if self.is_redirected or self.stop_reason or self.refusal is not None:
             self.stop()
             return _Mirror(self._clerk, self._prefix).start()
         try:
             return _Mirror(self._clerk, self._prefix, self.contents.snapshot).resume()
         except KvorumError:
-            self.stop()  # or a later outage would make the refused child serve the inherited keys
+            # The child is refused. Its next read must start afresh, or an outage would make it
+            # serve the inherited keys.
+            self.stop()
             raise
 
     def resume(self) -> Self:

@@ -321,7 +321,10 @@ class JobRunner:
         self._finish(run, claim, failure.summary if failure else "")
 
     def _finish(self, run: Run, claim: str, failure: str) -> None:
-        """Record a run's outcome. It keeps trying, because the firing would otherwise run again."""
+        """Record a run's outcome. It keeps trying, because the firing would otherwise run again.
+
+        It gives up after one TTL if the scheduler is stopping, or its user lacks the permission.
+        """
         give_up_at = deadline_after(run.lease.ttl)
         while True:
             try:
@@ -344,7 +347,8 @@ class JobRunner:
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)
                 is_hopeless = isinstance(error, ClerkClosed | NoSuchSpace)
-                # A user without its role can still renew the claim, and would block the job.
+                # A user without its role can still renew the claim, so retrying forever would keep
+                # other processes from running the job.
                 has_deadline = self.is_stopping or isinstance(error, PermissionDenied)
                 if is_hopeless or (has_deadline and monotonic() >= give_up_at):
                     return
