@@ -55,6 +55,12 @@ def read(cache, key: str = "colour") -> object:
         return type(error)
 
 
+def cache_thread(others: set[threading.Thread]) -> threading.Thread:
+    """Return the thread of the one cache that has been opened since `others` were listed."""
+    (thread,) = (each for each in set(threading.enumerate()) - others if "cache" in each.name)
+    return thread
+
+
 def warnings_in(caplog) -> list[str]:
     return [each.message for each in caplog.records if each.levelname in ("WARNING", "ERROR")]
 
@@ -137,7 +143,7 @@ def test_at_the_quota_of_watches_a_cache_does_not_reload_its_keys(db, monkeypatc
 def test_closing_a_refused_cache_or_its_clerk_ends_it(db, operator, closed):
     others = set(threading.enumerate())
     with closing(db.cache().open()) as cache:
-        (thread,) = (each for each in set(threading.enumerate()) - others if "cache" in each.name)
+        thread = cache_thread(others)
         operator.admin.revoke_role(USER, ROLE)
         until(lambda: read(cache) is PermissionDenied)
 
@@ -145,6 +151,20 @@ def test_closing_a_refused_cache_or_its_clerk_ends_it(db, operator, closed):
 
         thread.join(DEADLINE_S)
         assert not thread.is_alive() and read(cache) is ClerkClosed
+
+
+def test_a_cache_that_a_test_leaves_refused_does_not_turn_to_the_real_cluster(db, private_clerk):
+    private_clerk.create_space("dropped")
+    others = set(threading.enumerate())
+    with closing(db.space("dropped").cache()) as cache:
+        with db._link.redirect(private_clerk.target):  # as the pytest fixtures do
+            assert not cache
+            thread = cache_thread(others)
+            private_clerk.drop_space("dropped")
+            until(lambda: read(cache) is NoSuchSpace)
+
+        thread.join(DEADLINE_S)
+        assert not thread.is_alive()
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")

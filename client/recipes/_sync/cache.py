@@ -82,7 +82,8 @@ class _Mirror(BaseMirror):
 
     def _follow(self) -> None:
         try:
-            while not self.stop_reason:
+            # When a test ends, its clerk returns to the real cluster, which must not be contacted.
+            while not (self.stop_reason or self.is_redirected):
                 try:
                     with suppress(Compacted):  # the watch fell behind
                         self._apply_events()
