@@ -80,6 +80,7 @@ class RenewalState:
         self.valid_until = terms.requested_at + terms.ttl
         self.last_renewal_at = terms.last_renewal_at
         self.was_reported_lost = False
+        self.is_forgotten = False  # whether its renewer has been told to stop
         self._is_revoking = False  # stays set if the request fails, so that it can be retried
         self._is_invalidated = False
         self._handle = ref(handle)
@@ -141,6 +142,9 @@ class RenewalState:
             self._is_revoking = True
             self._is_invalidated = True
         return self._is_revoking and self.process.is_current
+
+    def on_forgotten(self) -> None:
+        self.is_forgotten = True
 
     def on_revoked(self) -> None:
         self._is_revoking = False
@@ -330,8 +334,10 @@ class _Renewer:
     def forget(self, lease: RenewalState) -> None:
         """Stop renewing a lease without revoking it."""
         lease.invalidate()
-        if lease.process.is_current:
+        # After its last lease, the thread or task exits, and repeated messages would pile up.
+        if lease.process.is_current and not lease.is_forgotten:
             self._post(partial(self._schedule.remove, lease))
+            lease.on_forgotten()
 
     def revoke(self, lease: RenewalState) -> Any:  # noqa: ANN401 - a bool, or its future
         """Stop renewing a lease and revoke it. The result says whether it still existed."""

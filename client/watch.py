@@ -19,6 +19,7 @@ from typing import Any, Self
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.calls import ObservedCall
 from ..actors.clerk.threaded import Transport
+from ..concurrency.errors import copy_error
 from ..concurrency.forks import after_fork, current_process
 from ..concurrency.tasks import start_task
 from ..concurrency.threads import (
@@ -95,7 +96,7 @@ class _Calls:
         if self.error is not None and not loop.events:
             if isinstance(self.error, Compacted):
                 self.error.revision = loop.revision
-            raise self.error
+            raise copy_error(self.error)  # the finalizer refers to the original
 
     def close(self) -> None:
         """Close the streams, and wake the consumer."""

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Self
 
+from ...concurrency.errors import copy_error
 from ...concurrency.relay import Relay
 from ...concurrency.threads import start_thread
 from ...kv.clerk.admin import NodeRequest
@@ -47,7 +48,7 @@ class PendingCall[T]:
         if isinstance(outcome, Ok):
             result: T = self.request.returns(*outcome)
             return result
-        raise outcome
+        raise copy_error(outcome)
 
     def complete(self, outcome: Ok | Exception) -> None:
         if self._outcome is None:

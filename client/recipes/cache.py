@@ -7,6 +7,7 @@ from contextlib import suppress
 from copy import copy
 from typing import Self
 
+from ...concurrency.errors import copy_error
 from ...concurrency.groups import AsyncGroup
 from ...kv.clerk.op import Text
 from ...kv.clerk.watch import encode_cursor
@@ -208,5 +209,5 @@ def _require_running(mirror: BaseMirror) -> BaseMirror:
         raise ClerkClosed(mirror.stop_reason)
     refusal = mirror.refusal
     if refusal is not None:
-        raise copy(refusal)  # raising the same object again would lengthen its traceback
+        raise copy_error(refusal)
     return mirror
