@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
 from ..actors.clerk.connections import Target, check_public_key
@@ -105,10 +105,15 @@ def operator_target(config: Config) -> Target:
 def load_target(path: Path | None) -> Target:
     """Return connection settings for the cluster that a config file describes.
 
-    The settings also include members that were added after the cluster was created, if the
-    cluster's data directory is readable.
+    If the cluster's data directory is readable, the settings also follow later changes of
+    membership, and the --nodes and --base-port of a `kvorum up` that is running with this file.
     """
     config = load(path)
+    with suppress(OSError, ValueError, TypeError, KeyError):
+        record = _running_record(config.data_directory)
+        has_layout = record["nodes"] is not None or record["base_port"] is not None
+        if path and has_layout and path.samefile(record["config"]):
+            config = load(path, nodes=record["nodes"], base_port=record["base_port"])
     with suppress(ConfigError, OSError):  # only the operator can read the data directory
         config = config.with_nodes(read_known_members(config).nodes(config.nodes))
     return operator_target(config)
@@ -231,7 +236,12 @@ def _local_endpoints() -> str:
     """
     data = Path(os.environ.get("KVORUM_DATA") or os.environ.get("KVORUM_DATA_DIRECTORY") or "data")
     with suppress(OSError, ValueError, TypeError, KeyError):
-        record = json.loads((data / LAUNCHER_RECORD).read_text())
-        os.kill(record["pid"], 0)  # raises if that supervisor has exited
-        return ",".join(record["client_endpoints"]) or DEFAULT_ENDPOINTS
+        return ",".join(_running_record(data)["client_endpoints"]) or DEFAULT_ENDPOINTS
     return DEFAULT_ENDPOINTS
+
+
+def _running_record(data: Path) -> dict[str, Any]:
+    """Return the fields of the `LauncherRecord` in `data`. Raise `OSError` unless it is running."""
+    record: dict[str, Any] = json.loads((data / LAUNCHER_RECORD).read_text())
+    os.kill(record["pid"], 0)
+    return record

@@ -31,6 +31,7 @@ from .control import send_request
 from .files.data_directory import (
     LauncherRecord,
     check_recovery_finished,
+    client_endpoints,
     has_supervisor,
     read_record,
 )
@@ -193,7 +194,7 @@ class ClusterHandle(NamedTuple):
         """
         selector = self.selector
         file = str(selector.config) if selector.config else None
-        clients = [node.client for node in self.config.nodes if node.client_port]
+        clients = client_endpoints(self.config.nodes)
         options = (selector.nodes, selector.base_port, selector.etcd_port)
         variables = setting_variables(os.environ)
         return LauncherRecord(os.getpid(), pid_namespace(), file, *options, clients, variables)

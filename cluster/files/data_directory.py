@@ -7,12 +7,12 @@ import errno
 import fcntl
 import json
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ...config import LAUNCHER_RECORD, ConfigError
+from ...config import LAUNCHER_RECORD, ConfigError, NodeAddress
 from ...platforms.clocks import POLL_INTERVAL_S, wait_until
 from ...storage.identity import (
     FORMAT,
@@ -50,7 +50,7 @@ class LauncherRecord(NamedTuple):
     nodes: int | None = None
     base_port: int | None = None
     etcd_port: int | None = None
-    client_endpoints: Sequence[str] = ()  # where a `Clerk()` without arguments connects
+    client_endpoints: Sequence[str] = ()  # of the current members, for a `Clerk()`
     variables: Mapping[str, str] | None = None  # the KVORUM_* variables that overrode settings
     is_daemon: bool = False  # started by `kvorum.open`, and not by `kvorum up`
 
@@ -154,6 +154,17 @@ def write_record(data: Path, record: LauncherRecord) -> None:
             file.truncate()
     else:
         temporary.replace(path)
+
+
+def client_endpoints(nodes: Iterable[NodeAddress]) -> list[str]:
+    """Return the `client_endpoints` of a record. A private embedded node has none."""
+    return [node.client for node in nodes if node.client_port]
+
+
+def record_members(data: Path, nodes: Iterable[NodeAddress]) -> None:
+    """Update the addresses in the record, if there is one, after a change of membership."""
+    if record := read_record(data):
+        write_record(data, record._replace(client_endpoints=client_endpoints(nodes)))
 
 
 def read_record(data: Path) -> LauncherRecord | None:

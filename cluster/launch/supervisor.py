@@ -10,7 +10,7 @@ from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus
 from ...client.admin.status import Leadership
 from ...config import NodeAddress, is_loopback
 from ...host.markers import CLOSED, FIRST_START
-from ...host.members_file import write_members_file
+from ...host.members_file import KnownMembers, write_members_file
 from ...messages.hello import MemberStage
 from ...messages.supervisor import (
     SERVING_STATES,
@@ -22,6 +22,7 @@ from ...messages.supervisor import (
 from ...net.curve import configured_encryption
 from ...net.keys import follow_key
 from ..control import ControlSocket
+from ..files.data_directory import record_members
 from ..files.logs import log_path, rotate_log
 from ..handle import ClusterHandle
 from .child import REFUSED_CODE, Child, RestartPolicy
@@ -248,15 +249,19 @@ class Supervisor:
             return  # once a mistyped address is saved, only `member move` can correct it
         known = self._monitor.known
         if known != self._known_members:
-            save = partial(write_members_file, self._config.data_directory, known)
-            if not self._try_write("save the member list", save):
-                return  # nodes read that file on startup
+            if not self._try_write("save the member list", partial(self._save_members, known)):
+                return  # nodes read it on startup
             self._known_members = known
             previous = self._config.nodes
             self._config = self._config.with_nodes(known.nodes(previous))
             self._monitor.configure(self._config.nodes)
             self._reconcile_children(set(previous), now)
             self._status = self._monitor.status(self._processes())
+
+    def _save_members(self, known: KnownMembers) -> None:
+        data = self._config.data_directory
+        write_members_file(data, known)
+        record_members(data, known.nodes(self._config.nodes))
 
     def _reconcile_children(self, previous: set[NodeAddress], now: float) -> None:
         local = {node.name: node for node in self._config.nodes if self._runs(node)}

@@ -10,6 +10,7 @@ from contextlib import closing
 import pytest
 
 from kvorum import Clerk, Compacted, MembershipRejected, PermissionDenied, op
+from kvorum.client import resolve_target
 from kvorum.cluster.operations import members
 from kvorum.cluster.status import members as members_module
 from kvorum.kv.clerk.op.admin import raise_revision, remove_member, set_outage
@@ -60,6 +61,28 @@ def test_the_zone_of_the_host_overrides_the_entry(deployment, monkeypatch):
     deployment.set_zones("a")
     deployment.run("up", "--detach")
     until(lambda: deployment.zones() == ["1"])
+
+
+@pytest.mark.slow
+def test_a_new_clerk_finds_the_current_members(deployment, monkeypatch):
+    """The options of `up` replace the nodes of the config file, and the members replace those."""
+    monkeypatch.chdir(deployment.directory)
+    deployment.configure(4, 5)
+    deployment.run("up", "--detach", "--nodes", "1", "--base-port", str(deployment.base_port))
+
+    def finds(*nodes: int):
+        expected = [deployment.endpoint(node) for node in nodes]
+        targets = resolve_target(), resolve_target("config.yaml")
+        return all(sorted(target.endpoints) == expected for target in targets)
+
+    assert finds(1)
+    deployment.run("member", "add", "node2")
+    deployment.run("member", "add", "node3")
+    assert finds(1, 2, 3)
+    deployment.run("member", "remove", "node1")
+    until(lambda: finds(2, 3))
+    with Clerk(timeout=COMMAND_S) as clerk:
+        assert clerk.put("key", "value")
 
 
 @pytest.mark.slow
