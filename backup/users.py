@@ -35,6 +35,7 @@ class UserChanges(NamedTuple):
     roles: list[bytes]
     withheld: dict[bytes, list[bytes]]  # the roles that a user has in the backup, but does not get
     other_users: list[bytes]  # those of the cluster that are not as in the backup
+    same_users: list[bytes]  # those that are, for example after an interrupted attempt
 
 
 OnUserChanges = Callable[[UserChanges], object]
@@ -78,7 +79,9 @@ def plan_changes(saved: Records, existing: Records) -> tuple[Records, UserChange
     users = list(_named(missing, USER_PREFIX))
     roles = list(_named(missing, ROLE_PREFIX))
     others = {key: value for key, value in existing.items() if value != wanted.get(key)}
-    return missing, UserChanges(users, roles, withheld, list(_named(others, USER_PREFIX)))
+    other_users = list(_named(others, USER_PREFIX))
+    same_users = [name for name in _named(existing, USER_PREFIX) if name not in other_users]
+    return missing, UserChanges(users, roles, withheld, other_users, same_users)
 
 
 def _named(records: Records, prefix: bytes) -> dict[bytes, bytes]:

@@ -168,15 +168,17 @@ def restore_all(
     with spinner("Checking the cluster"):
         record = _read_record(clerk)
         is_done = is_restored(clerk, reader)
+    is_resumed = record.is_restoring and record.restore_fingerprint == reader.fingerprint
     if is_done:
         warn("this backup has already been restored, so nothing is written")
     else:
-        if record.is_restoring and record.restore_fingerprint == reader.fingerprint:
+        if is_resumed:
             warn("resuming: the keys that are already restored are skipped")
         _warn_about_backup(reader)
         with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
             restore_backup(clerk, reader, bar.advance, _warn_of_slow_split, users.announce)
     report_backup("restored", reader.header, reader.summary, started, extra_fields=users.fields())
+    users.warn_of_old_logins(is_resumed=is_resumed)
 
 
 def _merge(clerk: Clerk, reader: BackupReader, started: float) -> None:
@@ -185,6 +187,7 @@ def _merge(clerk: Clerk, reader: BackupReader, started: float) -> None:
     with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(MERGE_UNFINISHED):
         merge_backup(clerk, reader, bar.advance, _warn_of_slow_split, users.announce)
     report_backup("restored", reader.header, reader.summary, started, extra_fields=users.fields())
+    users.warn_of_old_logins()
 
 
 def _warn_about_backup(reader: BackupReader) -> None:

@@ -3,6 +3,11 @@
 from ...backup.users import UserChanges
 from ..output import warn
 
+OLD_LOGINS = (
+    "the restored users, keys and permissions are those of the backup's time, so repeat any later"
+    " revocation or change of password: see `kvorum user list`"
+)
+
 
 class UsersReport:
     """Announces a restore's `UserChanges`, and keeps them for --json.
@@ -15,7 +20,7 @@ class UsersReport:
     def __init__(self, *, names_additions: bool = False, names_other_users: bool = False) -> None:
         self._names_additions = names_additions
         self._names_other_users = names_other_users
-        self._changes = UserChanges([], [], {}, [])
+        self._changes = UserChanges([], [], {}, [], [])
 
     def announce(self, changes: UserChanges) -> None:
         self._changes = changes
@@ -35,6 +40,11 @@ class UsersReport:
                     " in this cluster than in the backup: see `kvorum role list`, and grant the"
                     " user a suitable one"
                 )
+
+    def warn_of_old_logins(self, *, is_resumed: bool = False) -> None:
+        """End the output with a note, if this attempt or an earlier one has restored a user."""
+        if self._changes.users or (is_resumed and self._changes.same_users):
+            warn(OLD_LOGINS)
 
     def fields(self) -> dict[str, object]:
         withheld = self._changes.withheld

@@ -37,7 +37,7 @@ def test_only_missing_records_are_added():
     missing, changes = plan_changes(saved, existing)
 
     assert missing == {b"role/new": role(), b"user/bob": user(b"new", b"old")}
-    assert changes == UserChanges([b"bob"], [b"new"], {}, other_users=[b"ann", b"eve"])
+    assert changes == UserChanges([b"bob"], [b"new"], {}, [b"ann", b"eve"], same_users=[])
 
 
 @pytest.mark.parametrize(

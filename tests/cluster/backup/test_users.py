@@ -6,6 +6,7 @@ import pytest
 
 from kvorum import Clerk, PermissionDenied, Unavailable
 from kvorum.cli.kvorum.main import main
+from kvorum.cli.kvorum.restored_users import OLD_LOGINS
 from kvorum.client import Target
 from kvorum.messages.access import USERS
 from kvorum.net.keys import KeySource
@@ -58,7 +59,9 @@ def test_a_backup_without_users_names_those_of_the_new_cluster(make_cluster, tmp
 
     assert main(command) == 0
 
-    assert "keys and roles: helper." in capsys.readouterr().err
+    warnings = capsys.readouterr().err
+    assert "keys and roles: helper." in warnings
+    assert OLD_LOGINS not in warnings
 
 
 def test_a_restore_with_the_cluster_key_enables_authentication_first(secured, tmp_path, capsys):
@@ -85,7 +88,9 @@ def test_a_restore_with_the_cluster_key_enables_authentication_first(secured, tm
             assert "resume it on a host that has cluster.key" in capsys.readouterr().err
 
         assert main(command) == 0
-        assert "keys and roles: helper." in capsys.readouterr().err
+        warnings = capsys.readouterr().err
+        assert "keys and roles: helper." in warnings
+        assert warnings.endswith(f"{OLD_LOGINS}\n")
         assert roles_by_user(operator) == {"ann": ["staff"], "helper": [], "root": ["root"]}
 
 
@@ -111,6 +116,7 @@ def test_another_restore_enables_authentication_last(make_cluster, tmp_path, cap
 
         output = capsys.readouterr()
         assert "user ann does not get the role staff" in output.err
+        assert output.err.endswith(f"{OLD_LOGINS}\n"), "an earlier attempt has added the users"
         assert json.loads(output.out)["withheld_roles"] == {"ann": ["staff"]}
         assert roles_by_user(operator) == {"ann": [], "root": ["root"]}
         assert operator.admin.is_auth_enabled()
@@ -131,10 +137,14 @@ def test_a_forced_restore_only_adds_users_and_names_them(secured, tmp_path, caps
 
         output = capsys.readouterr()
         assert "adding the users that the cluster lacks: ann\n" in output.err
+        assert output.err.endswith(f"{OLD_LOGINS}\n")
         assert json.loads(output.out)["added_users"] == ["ann"]
         assert root in operator.admin.users()
         assert roles_by_user(operator)["ann"] == ["staff"]
         assert not operator.admin.roles()["staff"]
+
+        assert run("restore", secured, tmp_path, "--force") == 0
+        assert OLD_LOGINS not in capsys.readouterr().err
 
 
 def test_a_backup_without_the_users_is_announced(secured, make_cluster, tmp_path, capsys):
