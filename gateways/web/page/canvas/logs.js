@@ -1,5 +1,6 @@
 /* Draws the logs as cells coloured by term. All rows share one scale, so a lagging log is shorter.
-   Appended cells are outlined, committed cells are translucent and applied cells are solid. */
+   Appended cells are outlined, committed cells are translucent and applied cells are solid.
+   A cell whose term is unknown is grey. */
 
 import { cellCount, logCells, termsBefore } from "../model/cells.js";
 import { bytes, count, duration } from "../model/format.js";
@@ -8,7 +9,7 @@ import { font, palette } from "./palette.js";
 
 const APPEAR_MS = 120;
 const SLIDE_MS = 200;
-const DOWN_STATES = ["killed", "stopped", "unreachable", "damaged"];
+const FADED_STATES = ["killed", "stopped", "unreachable", "damaged", "unknown"];
 
 export class Logs {
   #edge = null; // right end of the longest log, in cells; animated
@@ -27,8 +28,9 @@ export class Logs {
     if (!layout.isPhone) drawIndexes(context, view, right);
     let low = 0;
     scene.rows.forEach((row, index) => {
+      if (row.note) drawNote(context, view, [], layout.logY(index), row.note);
       if (!row.log) return;
-      context.globalAlpha = this.#opacity * (DOWN_STATES.includes(row.state) ? 0.35 : 1);
+      context.globalAlpha = this.#opacity * (FADED_STATES.includes(row.state) ? 0.35 : 1);
       const motion = this.#animation(row.name);
       if (row.snapshot) drawSnapshot(context, view, row, layout.logY(index), right, motion);
       else {
@@ -106,7 +108,7 @@ const edgeOpacity = (left, view) =>
 
 function drawCell(context, x, y, width, height, term, state, layout) {
   const colours = palette();
-  const colour = colours.term(term);
+  const colour = term === null ? colours.tertiary : colours.term(term);
   const top = y - height / 2;
   context.beginPath();
   if (state === "appended") context.roundRect(x + 0.75, top + 0.75, width - 1.5, height - 1.5, 2.5);
@@ -123,9 +125,9 @@ function drawCell(context, x, y, width, height, term, state, layout) {
     context.globalAlpha = alpha;
   }
   context.fillStyle = state === "applied" ? colours.background : colours.ink;
-  const digits = String(term).length;
-  context.font = font((layout.isPhone ? 11 : 12) - Math.max(0, digits - 2) * 2.5, 600);
-  drawCentredText(context, String(term), x + width / 2, y);
+  const label = String(term ?? "?");
+  context.font = font((layout.isPhone ? 11 : 12) - Math.max(0, label.length - 2) * 2.5, 600);
+  drawCentredText(context, label, x + width / 2, y);
 }
 
 function drawStrike(context, x, y, cell, term) {

@@ -1,7 +1,7 @@
 /* Groups log entries into cells of 1, 10, 100, ... entries, so that the log scrolls at a readable
    speed under any load. */
 
-import { termAt } from "./frames.js";
+import { termAt, termsDiffer } from "./frames.js";
 
 const RESIZE_INTERVAL_MS = 5000; // minimum interval between changes of the cell size
 
@@ -66,6 +66,6 @@ export function conflictFrom(log, leaderLog) {
     [first, ...termStarts]
       .filter((index) => index >= first && index <= last)
       .sort((a, b) => a - b)
-      .find((index) => termAt(log.terms, index) !== termAt(leaderLog.terms, index)) ?? null
+      .find((index) => termsDiffer(log, leaderLog, index)) ?? null
   );
 }

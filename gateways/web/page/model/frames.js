@@ -23,7 +23,6 @@ export function normalizeFrame(frame) {
   const nodes = frame.nodes.map((node) => ({
     ...NODE_DEFAULTS,
     ...node,
-    log: normalizeLog(node),
     snapshot: snapshotTo(node.name, frame.nodes),
   }));
   return { messages: [], events: [], ...frame, cluster, nodes };
@@ -32,10 +31,6 @@ export function normalizeFrame(frame) {
 /** A snapshot transfer is reported by its sender but drawn at its recipient. */
 const snapshotTo = (name, nodes) =>
   nodes.map((node) => node.snapshot).find((snapshot) => snapshot?.to === name) ?? null;
-
-function normalizeLog({ log, term }) {
-  return log ? { ...log, terms: log.terms?.length ? log.terms : [[term, log.first]] } : null;
-}
 
 const RETENTION_MS = 8000;
 
@@ -95,15 +90,21 @@ export class FrameBuffer {
   }
 }
 
-/** The term of the entry at `index`, given the log's [term, first index] pairs. */
+/** The term of the entry at `index`, given the log's [term, first index] pairs. A node reports only
+    its latest terms, so the result is null for an older entry. */
 export function termAt(terms, index) {
-  let result = terms[0]?.[0] ?? 0;
+  let result = null;
   for (const [term, first] of terms) if (first <= index) result = term;
   return result;
 }
 
 const findNode = (frame, name) => frame?.nodes.find((node) => node.name === name) ?? null;
 
+/** Whether two logs are known to have entries of different terms at `index`. */
+export function termsDiffer(log, other, index) {
+  const terms = [termAt(log.terms, index), termAt(other.terms, index)];
+  return !terms.includes(null) && terms[0] !== terms[1];
+}
+
 const isTruncated = (before, after) =>
-  after.last < before.last ||
-  termAt(after.terms, before.last) !== termAt(before.terms, before.last);
+  after.last < before.last || termsDiffer(before, after, before.last);
