@@ -445,6 +445,21 @@ class RaftViewRequest(NamedTuple):
     region: Natural = SYSTEM_REGION
 
 
+class TracedState(NamedTuple):
+    """A replica's Raft state at the moment when it recorded a row of its trace."""
+
+    role: Natural  # an index into ROLES
+    term: Natural
+    leader: Natural
+    voted_for: Natural
+    quorum: Natural  # the votes that would elect it, including its own, or 0 if no number would
+    first: Natural  # this and the next three are log indexes
+    last: Natural
+    commit: Natural
+    applied: Natural
+    terms: tuple[TraceRow, ...]  # as in `RaftView`
+
+
 class RaftView(NamedTuple):
     """A detailed view of a region's Raft state and recent messages, for the web page."""
 
@@ -456,6 +471,10 @@ class RaftView(NamedTuple):
     trace: tuple[TraceRow, ...]
     changed_at: NodeTimes = ()  # when each node's role in the membership last changed
     lost_at: NodeTimes = ()  # when each node stopped responding
+    states: tuple[TracedState, ...] = ()  # one for each row of `trace`
+    # Between these times, the replica was running, and its trace lacks no vote or role change.
+    traced_from_us: Natural = 0
+    traced_until_us: Natural = 0
 
 
 class SamplesRequest(NamedTuple):

@@ -101,8 +101,8 @@ class Reporter:
     def on_messages(self, direction: int, messages: Sequence[PeerMessage]) -> None:
         """Trace messages. Only those in `RARE` are of interest unless `is_watched` is set."""
         try:
-            for trace in self._traces.values():
-                trace.on_messages(direction, messages)
+            for region, trace in self._traces.items():
+                trace.on_messages(direction, messages, self._peers[region].raft)
         except Exception as error:  # noqa: BLE001
             self._contain(error)
 

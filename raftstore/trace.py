@@ -9,7 +9,7 @@ Nothing here influences Raft's behavior.
 from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import takewhile
-from typing import Any
+from typing import Any, NamedTuple
 
 from ..messages.client import (
     RECEIVED,
@@ -20,6 +20,7 @@ from ..messages.client import (
     Durations,
     RaftView,
     RaftViewRequest,
+    TracedState,
     TraceRow,
 )
 from ..messages.codec import TAGS
@@ -117,6 +118,12 @@ class MemberTimes:
             self.changed_at |= dict.fromkeys(map(node_of, sorted(changed)), self._clock())
 
 
+class _Traced(NamedTuple):
+    time: int
+    row: TraceRow
+    state: TracedState
+
+
 class MessageTrace:
     """Records the messages that one replica sends and receives.
 
@@ -124,8 +131,11 @@ class MessageTrace:
     dashboard is open, and appends and heartbeats are sampled. The sender and the receiver sample
     the same messages, so that the dashboard can match the two records of a message.
 
+    Each row comes with the replica's state: before it handles a received message, and after the
+    turn that has produced a sent one. The dashboard's replays show these states.
+
     Args:
-        clock: Returns monotonic microseconds. It is called only for recorded messages.
+        clock: Returns monotonic microseconds. It is not called for unrecorded messages.
         region: The replica's region.
 
     Attributes:
@@ -136,8 +146,9 @@ class MessageTrace:
     def __init__(self, clock: Callable[[], int], region: int = SYSTEM_REGION) -> None:
         self._clock = clock
         self._region = region
-        self._rare: deque[TraceRow] = deque(maxlen=RARE_MAX)
-        self._sampled: deque[TraceRow] = deque(maxlen=SAMPLED_MAX)
+        self._started_at = clock()
+        self._rare: deque[_Traced] = deque(maxlen=RARE_MAX)
+        self._sampled: deque[_Traced] = deque(maxlen=SAMPLED_MAX)
         self._latest = 0  # the time of the latest row; row times are unique
         self.is_watched = False
         self.members = MemberTimes(clock)
@@ -156,22 +167,29 @@ class MessageTrace:
             self._timeout_left = min(self._timeout_left, _timeout_permille(raft))
             self.is_watched = raft.clock < self._watched_until
 
-    def on_messages(self, direction: int, messages: Iterable[PeerMessage]) -> None:
+    def on_messages(self, direction: int, messages: Iterable[PeerMessage], raft: Raft) -> None:
         """Record messages whose `direction` is `SENT` or `RECEIVED`."""
+        state = None
         for message in messages:
             if message.group != self._region:
                 continue
             kind = type(message)
             if kind in RARE:
-                self._rare.append(self._row(direction, message))
+                recorded = self._rare
             elif self.is_watched and kind in SAMPLED and self._is_in_sample(direction, message):
-                self._sampled.append(self._row(direction, message))
+                recorded = self._sampled
+            else:
+                continue
+            state = state or _state(raft)
+            row = self._row(direction, message)
+            recorded.append(_Traced(self._latest, row, state))
 
     def on_role_changed(self, raft: Raft) -> None:
         """Record the replica's new role, leader and term."""
         state = ROLES.index(raft.role.value), raft.current_term, raft.leader_id, raft.voted_for
         indexes = raft.commit_index, raft.log.last_index
-        self._rare.append((self._time(), ROLE_CHANGED, *state, *indexes))
+        row = self._time(), ROLE_CHANGED, *state, *indexes
+        self._rare.append(_Traced(self._latest, row, _state(raft)))
 
     def view(self, request: RaftViewRequest, raft: Raft) -> RaftView:
         """Return this node's Raft state for the dashboard.
@@ -184,11 +202,12 @@ class MessageTrace:
         timeout_left, self._timeout_left = min(self._timeout_left, _timeout_permille(raft)), 1000
         # The monotonic clock restarts on reboot, so `after` may lie in the future.
         after = request.after if request.after <= self._latest else 0
-        rows = [
-            row
+        unsent = sorted(
+            traced
             for recorded in (self._rare, self._sampled)
-            for row in takewhile(lambda row: row[0] > after, reversed(recorded))
-        ]
+            for traced in takewhile(lambda traced: traced.time > after, reversed(recorded))
+        )
+        included = unsent[:ROWS_MAX]
         state = (
             ("role", ROLES.index(raft.role.value)),
             ("term", raft.current_term),
@@ -206,16 +225,20 @@ class MessageTrace:
             for peer, progress in raft.progress.items()
             if (sending := progress.install)
         )
-        trace = tuple(sorted(rows)[:ROWS_MAX])
+        now = self._clock()
+        has_dropped_rows = len(self._rare) == RARE_MAX
         return RaftView(
             request.request_id,
-            self._clock(),
+            now,
             state,
             _terms(raft.log),
             snapshots,
-            trace,
+            tuple(traced.row for traced in included),
             changed_at=tuple(self.members.changed_at.items()),
             lost_at=tuple(self.members.lost_at.items()),
+            states=tuple(traced.state for traced in included),
+            traced_from_us=self._rare[0].time if has_dropped_rows else self._started_at,
+            traced_until_us=included[-1].time if len(unsent) > ROWS_MAX else now,
         )
 
     def _row(self, direction: int, message: Any) -> TraceRow:  # noqa: ANN401 - any Raft message
@@ -262,6 +285,23 @@ class MessageTrace:
                 return False
             self._awaited_acks.pop((direction, peer), None)
         return True
+
+
+def _state(raft: Raft) -> TracedState:
+    log, membership = raft.log, raft.membership
+    is_simple_majority = raft.server_id in membership.voters and not membership.outgoing
+    return TracedState(
+        role=ROLES.index(raft.role.value),
+        term=raft.current_term,
+        leader=raft.leader_id,
+        voted_for=raft.voted_for,
+        quorum=len(membership.voters) // 2 + 1 if is_simple_majority else 0,
+        first=log.truncated_index + 1,
+        last=log.last_index,
+        commit=raft.commit_index,
+        applied=raft.last_applied,
+        terms=_terms(log),
+    )
 
 
 def _timeout_permille(raft: Raft) -> int:

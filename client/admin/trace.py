@@ -3,13 +3,23 @@
 from typing import NamedTuple
 
 from ...messages import peer
-from ...messages.client import RECEIVED, ROLE_CHANGED, ROLES, SENT, TraceRow
+from ...messages.client import RECEIVED, ROLE_CHANGED, ROLES, SENT, TracedState, TraceRow
 from ...messages.codec import TAGS
 from ...messages.hello import node_of
 
-__all__ = ["RECEIVED", "ROLES", "ROLE_CHANGED", "RPCS", "SENT", "Rpc", "TraceRow", "node_of"]
+__all__ = [
+    "RECEIVED",
+    "ROLES",
+    "ROLE_CHANGED",
+    "RPCS",
+    "SENT",
+    "Rpc",
+    "TraceRow",
+    "TracedState",
+    "node_of",
+]
 
-_BOOLEAN_FIELDS = {"voteGranted", "success", "done"}
+_BOOLEAN_FIELDS = {"voteGranted", "success", "done", "leadershipTransfer"}
 
 
 class Rpc(NamedTuple):
@@ -20,9 +30,9 @@ class Rpc(NamedTuple):
     is_reply: bool = False
 
     @property
-    def is_vote(self) -> bool:
-        """Whether this is a request for a vote or a pre-vote, or the reply to one."""
-        return self.name in ("RequestVote", "PreVote")
+    def is_election(self) -> bool:
+        """Whether this message belongs to an election. Nodes record all of those."""
+        return self.name in ("RequestVote", "PreVote", "TimeoutNow")
 
     def decode(self, values: TraceRow) -> dict[str, int]:
         """Return a dict from field name to value for one traced message of this type."""
@@ -33,7 +43,9 @@ class Rpc(NamedTuple):
 
 
 RPCS = {
-    TAGS[peer.RequestVote]: Rpc("RequestVote", ("lastLogIndex", "lastLogTerm")),
+    TAGS[peer.RequestVote]: Rpc(
+        "RequestVote", ("lastLogIndex", "lastLogTerm", "leadershipTransfer")
+    ),
     TAGS[peer.RequestVoteReply]: Rpc("RequestVote", ("voteGranted",), is_reply=True),
     TAGS[peer.PreVote]: Rpc("PreVote", ("lastLogIndex", "lastLogTerm")),
     TAGS[peer.PreVoteReply]: Rpc("PreVote", ("voteGranted",), is_reply=True),
@@ -41,7 +53,7 @@ RPCS = {
         "AppendEntries", ("prevLogIndex", "prevLogTerm", "leaderCommit", "entries")
     ),
     TAGS[peer.AppendEntriesReply]: Rpc("AppendEntries", ("success", "matchIndex"), is_reply=True),
-    TAGS[peer.Heartbeat]: Rpc("Heartbeat", ("leaderCommit",)),
+    TAGS[peer.Heartbeat]: Rpc("Heartbeat", ("leaderCommit", "round")),
     TAGS[peer.HeartbeatReply]: Rpc("Heartbeat", (), is_reply=True),
     TAGS[peer.InstallSnapshot]: Rpc(
         "InstallSnapshot",

@@ -21,46 +21,19 @@ from kvorum.messages.peer import (
 from kvorum.raft import core
 from kvorum.raft.core import Action, Change
 from kvorum.raft.state.record import Role
-from kvorum.raftstore.trace import WATCHED_TICKS, MemberTimes, MessageTrace
-from tests.support.network import PAPER, Network, Server
+from kvorum.raftstore.trace import WATCHED_TICKS, MemberTimes
+from tests.raftstore.traced import ALL, TracedServer
+from tests.support.network import PAPER, Network
 
-ALL = 1  # the sampling rate that records every append and read round
 LEADER = 3
-
-
-class TracedServer(Server):
-    """A test server that records a trace."""
-
-    clock = count(1_000)
-
-    def restart(self):
-        self.trace = MessageTrace(partial(next, self.clock))
-        super().restart()
-
-    def call(self, event, *args, **kwargs):  # noqa: ANN002, ANN003 - passed on to `event`
-        if event is core.step:
-            self.trace.on_messages(RECEIVED, args)
-        reported = self.raft.soft_state_reported
-        result = super().call(event, *args, **kwargs)
-        if event is core.tick:
-            self.trace.on_tick(self.raft)
-        if self.raft.soft_state_reported != reported:
-            self.trace.on_role_changed(self.raft)
-        return result
-
-    def _send(self, *messages):  # noqa: ANN002 - Raft messages
-        self.trace.on_messages(SENT, messages)
-        super()._send(*messages)
-
-    def view(self, after=0, every=ALL):
-        return self.trace.view(RaftViewRequest(1, after, every), self.raft)
 
 
 @pytest.fixture
 def network():
     """Three servers, with server 1 as the leader."""
     config = PAPER._replace(log_trailing_entries=0, log_behind_bytes_max=0)
-    cluster = Network(*(TracedServer(server_id, config=config) for server_id in (1, 2, 3)))
+    clock = partial(next, count(1_000))
+    cluster = Network(*(TracedServer(server_id, clock, config=config) for server_id in (1, 2, 3)))
     cluster.elect(cluster.servers[1])
     return cluster
 
@@ -112,7 +85,7 @@ def test_sampling_stops_when_nobody_is_watching(network):
     leader = network.servers[1]
     leader.view()
     network.tick(WATCHED_TICKS)
-    ended = next(TracedServer.clock)
+    ended = leader.clock()
     network.tick(10)
 
     times = [row[0] for row in leader.view().trace]
@@ -135,7 +108,7 @@ def test_a_rejected_append_is_recorded(network):
     refused = AppendEntriesReply(0, 2, 1, 1, False, 0, 5, 0)
     before = network.servers[1].view().trace[-1][0]
 
-    trace.on_messages(RECEIVED, [refused, ReadIndex(0, 2, 1, 1, 9)])
+    trace.on_messages(RECEIVED, [refused, ReadIndex(0, 2, 1, 1, 9)], raft)
 
     (row,) = trace.view(RaftViewRequest(1, before, ALL), raft).trace
     assert row[1:] == (RECEIVED, 2, TAGS[AppendEntriesReply], 0, 1, 0, 0, 5, 0)
