@@ -118,11 +118,7 @@ class LiveCluster:
                 self._stop()
 
     def replay(self, event_id: int | None) -> dict[str, Any] | None:
-        """Return the Raft messages sent shortly before and after an event, such as an election.
-
-        If `event_id` is None, the last few seconds are covered. Returns None if the event is no
-        longer stored.
-        """
+        """Return the steps of an election or of the latest write; see `ClusterModel.replay`."""
         return self._model.replay(event_id, _now_us())
 
     async def history(self) -> dict[str, Any]:

@@ -1,12 +1,12 @@
 """Turns the cluster's status and the nodes' Raft traces into the data that the web page displays.
 
-A frame is one live update of the page. A replay is the Raft traffic around a past event.
+A frame is one live update of the page. A replay shows a past election or write in steps.
 
 Arguments such as `now` are microseconds on the gateway's monotonic clock. Times sent to the page
 are Unix times in milliseconds.
 """
 
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -21,7 +21,10 @@ from ....messages.health import NOT_REPORTED, NodeHealth
 from ....messages.supervisor import ChildState
 from .events import ClusterEvents, EventTime
 from .history import LagTracker
-from .messages import Message, MessageMatcher
+from .messages import MessageMatcher
+from .replay.evidence import Evidence, Recording
+from .replay.states import replay_json
+from .replay.steps import election_steps, write_steps
 
 FIRST_RESPONSE_US = 500_000
 """How long after polling resumes a silent node is shown as starting, and not as unreachable."""
@@ -30,12 +33,6 @@ SETTLE_US = 1_000_000
 """How long events are delayed after polling resumes.
 
 They happened while the page was closed, and the nodes have not reported their times yet.
-"""
-
-VOTES_MAX, MESSAGES_MAX, ROLE_CHANGES_MAX = 4_000, 10_000, 2_000
-"""How many vote messages, other Raft messages and role changes are kept for replays.
-
-Votes have their own buffer, so that replication traffic does not evict them.
 """
 
 LATE_US = 2_000_000
@@ -50,16 +47,23 @@ RECENT_START_MS = 600_000
 DRIFT_US = 10
 """The most that a node's clock is assumed to drift from the gateway's between two responses."""
 
-REPLAY_BEFORE_MS, REPLAY_AFTER_MS = 2_000, 1_000
-"""The period before and after a cluster event that a slow-motion replay covers."""
-
-REPLAY_LATEST_MS = 5_000
-"""The period up to the present that a slow-motion replay covers if no event is selected."""
+REBOOT_US = 1_000_000
+"""If a node's clock jumps by more than this, its machine has rebooted."""
 
 LEADER = "leader"
 
 RENAMED_STATES = {"stopping": "stopped", "refused": "stopped", "waiting": "killed"}
 """The process states that the page shows under the name of another."""
+
+FAILURES = {
+    ChildState.KILLED: "killed",
+    ChildState.WAITING: "killed",
+    ChildState.STOPPED: "stopped",
+    ChildState.REFUSED: "stopped",
+    ChildState.PAUSED: "paused",
+    ChildState.PARTITIONED: "partitioned",
+}
+"""The process states in which a node takes no part in Raft. One that is stopping still votes."""
 
 
 @dataclass(slots=True)
@@ -92,7 +96,11 @@ class _NodeState:
         offset, error = (requested_at + now) // 2 - node_clock, (now - requested_at) // 2 + 1
         self.clock_error += DRIFT_US
         # The fastest round trip gives the best estimate. An offset within its error counts as zero.
-        if self.clock_offset is None or error < self.clock_error:
+        if (
+            self.clock_offset is None
+            or error < self.clock_error
+            or abs(offset - self.clock_offset) > REBOOT_US + error
+        ):
             self.clock_offset, self.clock_error = (0 if abs(offset) <= error else offset), error
         return self.clock_offset
 
@@ -134,9 +142,7 @@ class ClusterModel:
         self._states: defaultdict[int, _NodeState] = defaultdict(_NodeState)
         self._announced_kinds: dict[int, str] = {}  # as of the last membership event
         self._matcher = MessageMatcher()
-        self._votes: deque[Message] = deque(maxlen=VOTES_MAX)
-        self._other_messages: deque[Message] = deque(maxlen=MESSAGES_MAX)
-        self._role_changes: deque[dict[str, Any]] = deque(maxlen=ROLE_CHANGES_MAX)
+        self._recordings: defaultdict[int, Recording] = defaultdict(Recording)
         self._lag = LagTracker()
         self._last_progress = (0, 0)  # the time and the log progress at the last sampling change
         self._polling = _Polling()
@@ -172,9 +178,10 @@ class ClusterModel:
         state.viewed_at = now
         state.terms, state.snapshots = view.terms, view.snapshots
         self._check_snapshot(node, self.unix_ms(now))
+        self._recordings[node].on_view(node, view, offset, state.clock_error)
         for row in view.trace:
             time_us, kind, *_ = row
-            state.trace_cursor = max(state.trace_cursor, time_us)
+            state.trace_cursor = time_us
             if kind == ROLE_CHANGED:
                 self._on_role_change(node, row, offset)
                 continue
@@ -212,10 +219,10 @@ class ClusterModel:
     def next_frame(self, now: int) -> dict[str, Any]:
         """Return the next update for the web page: node states and new Raft messages."""
         messages = self._matcher.take(now)
-        for message in messages:
-            (self._votes if message.is_vote else self._other_messages).append(message)
         polling = self._polling
         status = self.status
+        for node in status.nodes:
+            self._record_failures(node, now)
         # A removed node is hidden once it stops, so that the page does not show it as failed.
         shown = [node for node in status.nodes if node.is_up or status.kind(node.id) != "removed"]
         if not polling.is_settling or now - polling.resumed_at >= SETTLE_US:
@@ -238,29 +245,32 @@ class ClusterModel:
         }
 
     def replay(self, event_id: int | None, now: int) -> dict[str, Any] | None:
-        """Return the Raft messages and role changes around a cluster event, such as an election.
+        """Return the steps of an election, or of the latest write if `event_id` is None.
 
-        If `event_id` is None, the result covers the last few seconds instead. If the event is too
-        old to be stored, the result is None.
+        There are no steps if the nodes' records are gone. If the event itself is no longer stored,
+        the result is None.
         """
+        evidence = Evidence(self._recordings)
         if event_id is None:
-            start, end = self.unix_ms(now) - REPLAY_LATEST_MS, self.unix_ms(now)
+            steps = write_steps(evidence, now)
         elif event := self.events.get(event_id):
-            start, end = event.at - REPLAY_BEFORE_MS, event.at + REPLAY_AFTER_MS
+            steps = election_steps(evidence, self._monotonic_us(event.at))
         else:
             return None
-        # A new leader may report its votes before the voters do.
-        unmatched_votes = [message for message in self._matcher.unmatched() if message.is_vote]
-        messages = [
-            message.to_json(self.names, self._epoch_ms)
-            for message in (*self._votes, *unmatched_votes, *self._other_messages)
-            if start <= self.unix_ms(message.sent_at) <= end
-        ]
-        changes = [change for change in self._role_changes if start <= change["at"] <= end]
-        return {
-            "messages": sorted(messages, key=lambda message: (message["at"], message["reply"])),
-            "states": sorted(changes, key=lambda change: float(change["at"])),
-        }
+        names = {node: member.name for node, member in self.status.listed.items()} | self.names
+        return replay_json(evidence, steps, names, self.unix_ms)
+
+    def _monotonic_us(self, unix_ms: float) -> int:
+        return round((unix_ms - self._epoch_ms) * 1000)
+
+    def _record_failures(self, node: NodeStatus, now: int) -> None:
+        recording = self._recordings[node.id]
+        if node.state:
+            failure = FAILURES.get(node.state)
+            recording.on_process(failure, self._monotonic_us(node.since_ms), now)
+        if not node.report:
+            since = max(self._states[node.id].viewed_at, self._polling.resumed_at)
+            recording.on_unreachable(since, now)
 
     def _on_health(self, name: str, before: NodeHealth, report: NodeReport) -> None:
         now = round(report.received_at * 1e6)
@@ -406,24 +416,13 @@ class ClusterModel:
         self.events.on_condition(EventTime(at), name, "snapshot", target, text if target else "")
 
     def _on_role_change(self, node: int, row: TraceRow, offset: int) -> None:
-        node_time, _, role, term, _, voted_for, commit, last = row
+        node_time, _, role, term, *_ = row
         name = self.names[node]
         at = self.unix_ms(node_time + offset)
         votes = self._states[node].votes
         voters = {self.names.get(voter, "") for voter in votes.get(term, ())}
         votes.clear()
         self.events.on_role(at, name, is_leader=ROLES[role] == LEADER, term=term, voters=voters)
-        self._role_changes.append(
-            {
-                "at": at,
-                "node": name,
-                "role": ROLES[role],
-                "term": term,
-                "voted_for": self.names.get(node_of(voted_for)),
-                "commit": commit,
-                "last": last,
-            }
-        )
 
     def _adjust_sampling(self, now: int, progress: int) -> None:
         """Set how many Raft messages the web UI traces: one in N, where N grows with the load.

@@ -1,4 +1,4 @@
-"""Matches the sender's and the receiver's trace records of each Raft message.
+"""Matches the sender's and the receiver's trace records of each Raft message, for the live view.
 
 The two records arrive in any order. A send without a matching receive is a lost message. A receive
 without a matching send comes from a node that died before it could report.
@@ -31,11 +31,6 @@ class Message(NamedTuple):
     tag: int
     size: int
     fields: TraceRow  # the message's fields, starting with the term
-
-    @property
-    def is_vote(self) -> bool:
-        """Whether the message belongs to an election."""
-        return RPCS[self.tag].is_vote
 
     def to_json(self, names: Mapping[int, str], epoch_ms: float) -> dict[str, Any]:
         """Return the message in the page's format.
@@ -113,14 +108,6 @@ class MessageMatcher:
                 self._finished.append(_message(record.key, record.time, received_at))
         messages, self._finished = self._finished, []
         return sorted(messages, key=lambda message: message.sent_at)
-
-    def unmatched(self) -> list[Message]:
-        """Return the Raft messages that only the sender or only the receiver has reported so far.
-
-        Their transit time is unknown, and is given as zero.
-        """
-        records = (record for record in self._pending if record.is_unmatched)
-        return [_message(record.key, record.time, record.time) for record in records]
 
     def _pop_oldest(self, records: deque[_Record]) -> _Record:
         record = records.popleft()

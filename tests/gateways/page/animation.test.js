@@ -5,7 +5,6 @@ import test from "node:test";
 import { CellSize, logCells, conflictFrom } from "../../../gateways/web/page/model/cells.js";
 import { LiveScene } from "../../../gateways/web/page/model/scene.js";
 import { Traffic } from "../../../gateways/web/page/model/traffic.js";
-import { buildSteps } from "../../../gateways/web/page/replay/steps.js";
 import { election, frame, leader, node, message } from "./frames.js";
 
 /** Every marker drawn between two times, without duplicates. */
@@ -119,37 +118,11 @@ test("conflictFrom finds the first entry that differs from the leader's log", ()
   );
 });
 
-test("a replayed election lists its steps in causal order", () => {
-  const beat = message("Heartbeat", "node1", "node3", 900, { term: 5 });
-  const sent = message("AppendEntries", "node2", "node3", 1003, { fields: { entries: 1 } });
-  const ack = message("AppendEntries", "node3", "node2", 1004, {
-    reply: true,
-    fields: { success: true },
-  });
-  const steps = buildSteps([ack, ...election(1000).reverse(), beat, sent], { id: 1 }, 3);
+test("an entry before the reported terms has no term, and conflicts with nothing", () => {
+  const log = { first: 1, last: 3, commit: 0, applied: 0, terms: [[9, 3]] };
   assert.deepEqual(
-    steps.map((step) => step.kind),
-    [
-      "heartbeat",
-      "fails",
-      "timeout",
-      "prevote",
-      "prevote_granted",
-      "request",
-      "vote",
-      "leader",
-      "entries",
-      "reply",
-      "committed",
-    ],
+    logCells(log, 1, 0).map((cell) => cell.term),
+    [null, null, 9],
   );
-});
-
-test("a replay omits campaigns that start after the election was won", () => {
-  const late = message("PreVote", "node1", "node3", 1500, { lost: true });
-  const steps = buildSteps([...election(1000), late], { id: 1 }, 3);
-  assert.deepEqual(
-    steps.slice(-2).map((step) => step.kind),
-    ["vote", "leader"],
-  );
+  assert.equal(conflictFrom({ last: 2, commit: 0, terms: [[1, 1]] }, log), null);
 });

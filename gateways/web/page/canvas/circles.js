@@ -1,6 +1,6 @@
 /* Draws each node as a circle: filled for the leader, dashed for a candidate, and for a follower a
-   ring that empties as its election timeout runs out. A cross marks a down node, bars a paused
-   one. */
+   ring that empties as its election timeout runs out, or a thin one if that is unknown. A cross
+   marks a down node, bars a paused one. */
 
 import { font, palette } from "./palette.js";
 
@@ -13,7 +13,7 @@ export class Circles {
 
   draw(context, layout, rows, elapsed) {
     rows.forEach((row, index) => {
-      const target = { fill: row.role === "leader" ? 1 : 0, timeout: row.timeout };
+      const target = { fill: row.role === "leader" ? 1 : 0, timeout: row.timeout ?? 1 };
       const shown = this.#shown.get(row.name) ?? target;
       shown.fill += clamp(target.fill - shown.fill, elapsed / FILL_MS);
       shown.timeout += (target.timeout - shown.timeout) * Math.min(1, elapsed / 120);
@@ -34,6 +34,8 @@ function drawCircle(context, [x, y], radius, row, shown) {
     context.setLineDash([2, 3]);
     ring(context, x, y, radius - 1.5, colour, 1.5);
     context.setLineDash([]);
+  } else if (row.timeout === null) {
+    ring(context, x, y, radius - 1.5, colour, 1.5);
   } else {
     ring(context, x, y, radius - 1.5, colours.rule, 3);
     ring(context, x, y, radius - 1.5, colour, 3, shown.fill === 1 ? 1 : shown.timeout);

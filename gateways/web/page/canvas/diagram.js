@@ -2,7 +2,7 @@
    steps have the same width, and future steps are faded. */
 
 import { milliseconds, offset } from "../model/format.js";
-import { markerKind, flightSpan } from "../replay/scene.js";
+import { flightSpan, hasFailed, markerKind } from "../replay/scene.js";
 import { font, palette } from "./palette.js";
 
 const [LEFT, TOP] = [76, 56];
@@ -22,23 +22,25 @@ export function diagramLayout(width, steps, rows) {
   };
 }
 
-export function drawDiagram(context, layout, steps, names, position, lifelines) {
+/** `lifelines` maps each node's name to its segments. */
+export function drawDiagram(context, layout, steps, lifelines, position) {
+  const names = [...lifelines.keys()];
   context.clearRect(0, 0, layout.width, layout.height);
   drawColumns(context, layout, steps, position);
   names.forEach((name, row) =>
-    drawLifeline(context, layout, name, layout.y(row), lifelines(name), position),
+    drawLifeline(context, layout, name, layout.y(row), lifelines.get(name), position),
   );
   steps.forEach((step, number) => {
     for (const message of step.messages)
       drawMessage(context, layout, names, step, number, message, position);
   });
-  drawIdlePeriods(context, layout, steps);
+  drawWaits(context, layout, steps);
   drawPlayhead(context, layout, position);
 }
 
 function drawColumns(context, layout, steps, position) {
   const colours = palette();
-  const origin = (steps.find((step) => step.kind === "fails") ?? steps[0]).at;
+  const origin = (steps.find((step) => step.kind === "failure") ?? steps[0]).at;
   const current = Math.round(position - 0.25);
   steps.forEach((step, number) => {
     const x = Math.round(layout.x(number)) + 0.5;
@@ -65,7 +67,8 @@ function drawColumns(context, layout, steps, position) {
   });
 }
 
-/** Draw a node's lifeline, coloured by term: thick for a leader, dashed for a candidate. */
+/** Draw a node's lifeline, coloured by term: thick for a leader, dashed for a candidate, and
+    dotted while it has failed or its state is unknown. */
 function drawLifeline(context, layout, name, y, segments, position) {
   const colours = palette();
   context.fillStyle = colours.ink;
@@ -102,7 +105,7 @@ function drawLifeline(context, layout, name, y, segments, position) {
       );
     }
     context.globalAlpha = 1;
-    if (segment.state === "up" || segment.from <= -0.5) return;
+    if (!hasFailed(segment) || segment.from <= -0.5) return;
     const x = layout.x(segment.from);
     stroke(context, colours.danger, 2.2, [
       [x - 5, y - 5],
@@ -125,14 +128,17 @@ function drawMessage(context, layout, names, step, number, message, position) {
   ];
   const progress = Math.max(0, Math.min(1, (position - leaves) / (arrives - leaves)));
   const colour = colours.term(message.term);
-  const end = message.lost ? 0.6 : 1;
+  const end = message.arrives ? 1 : 0.6;
   context.globalAlpha = 0.35;
   stroke(context, colour, 1.6, [point(0), point(end)]);
   context.globalAlpha = 1;
   stroke(context, colour, 1.8, [point(0), point(Math.min(progress, end))]);
   context.globalAlpha = progress < 1 ? 0.35 : 1;
-  if (message.lost) drawCross(context, point(end), colours.danger);
-  else drawEnd(context, point(1), colour, markerKind(step.kind, message), colours.background);
+  // A message that no node has reported as received is certainly lost only if one end has failed.
+  const ends = step.nodes.filter((node) => [message.from, message.to].includes(node.name));
+  if (message.arrives)
+    drawEnd(context, point(1), colour, markerKind(step, message), colours.background);
+  else if (ends.some(hasFailed)) drawCross(context, point(end), colours.danger);
   context.globalAlpha = 1;
   if (progress > 0 && progress < 1)
     drawEnd(context, point(Math.min(progress, end)), colour, "entries", colours.background);
@@ -163,12 +169,12 @@ function drawCross(context, [x, y], colour) {
   ]);
 }
 
-/** Label long idle periods, since they are drawn as narrow as any other step. */
-function drawIdlePeriods(context, layout, steps) {
+/** Label long waits, since they are drawn as narrow as any other step. */
+function drawWaits(context, layout, steps) {
   steps.forEach((step, number) => {
     const next = steps[number + 1];
     if (!next || next.at - step.at < 20) return;
-    const text = `${milliseconds(next.at - step.at)} idle`;
+    const text = `${milliseconds(next.at - step.at)} pass`;
     context.font = font(11);
     context.fillStyle = palette().secondary;
     context.textAlign = "left";

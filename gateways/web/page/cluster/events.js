@@ -5,15 +5,6 @@ import { timeOfDay } from "../model/format.js";
 
 const EVENTS_MAX = 100;
 const VISIBLE_MAX = 9;
-const FAILED_MS = 10_000; // a failure this long before an election may be its cause
-const NOTICED_MS = 2000; // the supervisor may report the failure this much later
-const FAILURES = {
-  killed: "killed",
-  unreachable: "killed",
-  stopped: "stopped",
-  paused: "paused",
-  partitioned: "partitioned",
-};
 
 let shown = null; // the system region and a selected region each have a list
 
@@ -37,19 +28,6 @@ export class Events {
   /** The latest event that can be replayed, or null. */
   get latestReplay() {
     return this.#events.find((event) => event.replay) ?? null;
-  }
-
-  /** The state of the failed leader that caused an election, or null if unknown. */
-  leaderFailure(election) {
-    const failure = this.#events.find(
-      (event) =>
-        election &&
-        event.kind in FAILURES &&
-        event.node !== election.node &&
-        event.at > election.at - FAILED_MS &&
-        event.at < election.at + NOTICED_MS,
-    );
-    return FAILURES[failure?.kind] ?? null;
   }
 
   show() {

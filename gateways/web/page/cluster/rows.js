@@ -2,6 +2,7 @@
 
 import { byId, el, setText } from "../dom.js";
 import { hue } from "../canvas/palette.js";
+import { pluralize } from "../model/format.js";
 
 const BUTTONS = [
   {
@@ -47,7 +48,7 @@ export class Rows {
     document.addEventListener("click", (event) => this.#closeMenus(event.target));
   }
 
-  /** Render the scene's rows. `frame` has the current state, for buttons and screen readers.
+  /** Render the scene's rows. `frame` has the current state, for the zones and the buttons.
       `critical` has the names of the nodes that a quorum depends on. */
   show(scene, frame, layout, critical) {
     const names = scene.rows.map((row) => row.name);
@@ -57,7 +58,7 @@ export class Rows {
       const node = frame.nodes.find((other) => other.name === row.name);
       positionRow(elements, layout, index);
       showRole(elements, row, node);
-      showZone(elements.zone, node.zone ?? "");
+      showZone(elements.zone, node?.zone ?? ""); // a replay can show a node that has been removed
       if (frame.cluster.controls && !row.persistentState) showButtons(elements, node, critical);
       elements.actions.hidden = !frame.cluster.controls || Boolean(row.persistentState);
       elements.more.hidden = elements.actions.hidden && !layout.isPhone;
@@ -175,19 +176,22 @@ function showZone(element, zone) {
 function showRole(elements, row, node) {
   const [text, kind] = roleLabel(row);
   elements.node = node;
-  const key = `${text} ${kind} ${row.term} ${row.votes}`;
+  const key = `${text} ${kind} ${row.term} ${row.votes} ${row.quorum}`;
   if (elements.shown !== key) {
     elements.shown = key;
     setText(elements.role, text);
     elements.role.className = `role ${kind}`;
     elements.row.dataset.term = hue(row.term);
-    showVotes(elements.votes, row.votes);
+    showVotes(elements.votes, row);
   }
-  const log = node.log ? `, last index ${node.log.last}, commit index ${node.log.commit}` : "";
-  setText(elements.state, `term ${node.term}${log}`);
+  const { term, log } = row.persistentState ? row : node; // the live view's rows are interpolated
+  const indexes = log ? `, last index ${log.last}, commit index ${log.commit}` : "";
+  setText(elements.state, `term ${term ?? "unknown"}${indexes}`);
 }
 
+/** The text below a node's name, and its CSS class. */
 function roleLabel(row) {
+  if (row.state === "unknown") return ["state unknown", ""];
   if (STATE_LABELS[row.state])
     return [STATE_LABELS[row.state], row.state === "starting" ? "" : "danger"];
   if (row.member === "learner" || row.role === "learner") return ["learner", ""];
@@ -199,10 +203,16 @@ function roleLabel(row) {
   return [row.leader ? `follower of ${row.leader}` : "follower, no leader", ""];
 }
 
-function showVotes(container, votes) {
+/** The text next to a candidate's votes. A quorum of 0 is unknown, or not a single number. */
+function votesLabel({ votes, quorum = Math.floor(votes.length / 2) + 1 }) {
+  const granted = pluralize(votes.filter((vote) => vote === "granted").length, "vote");
+  return quorum ? `${granted}, needs ${quorum}` : granted;
+}
+
+function showVotes(container, row) {
+  const { votes } = row;
   container.hidden = !votes;
   if (!votes) return;
-  const granted = votes.filter((vote) => vote === "granted").length;
   while (container.querySelectorAll("i").length < votes.length) container.prepend(el("i"));
   const boxes = [...container.querySelectorAll("i")];
   boxes.slice(votes.length).forEach((box) => box.remove());
@@ -210,11 +220,7 @@ function showVotes(container, votes) {
     boxes[number].className = vote;
   });
   if (!container.querySelector("span")) container.append(el("span"));
-  const quorum = Math.floor(votes.length / 2) + 1;
-  setText(
-    container.querySelector("span"),
-    `${granted} vote${granted === 1 ? "" : "s"}, needs ${quorum}`,
-  );
+  setText(container.querySelector("span"), votesLabel(row));
 }
 
 function showButtons(elements, node, critical) {

@@ -24,9 +24,9 @@ const SLOW_FACTOR = 3; // ... unless it is slow: then it may be silent this much
 const SLOW_MS_MAX = 5000; // a longer silence was an outage
 const SLOW_MEMORY_MS = 30_000;
 const WAITING_MS = 2000;
-const EMPTY_REPLAY = { messages: [], states: [] };
 const REPLAY_FRAGMENT = "#replay"; // URL fragment that replays the current election
 const FRESH_MS = 10_000;
+const POLLED_MS = 600; // by then, the nodes and the supervisor have reported on an election
 const COUNT_MS = 30_000;
 const GAP_MS = 3000; // after a gap this long between frames, reload the history
 
@@ -214,8 +214,9 @@ export class ClusterView {
     const frame = live.buffer.latest;
     byId("picture").classList.toggle("empty", !frame);
     if (!frame || (!this.#replay && byId("picture").classList.contains("stale"))) return;
-    const layout = this.#renderer.arrange(frame.nodes.length, frame.cluster.controls);
     const scene = this.#replay ? this.#replay.draw(now) : live.at(now);
+    const hasRightColumn = frame.cluster.controls || this.#replay !== null;
+    const layout = this.#renderer.arrange(scene.rows.length, hasRightColumn);
     this.#renderer.draw(scene, now);
     this.#rows.show(scene, frame, layout, this.#critical);
     showLegend(scene, layout);
@@ -277,23 +278,21 @@ export class ClusterView {
   #replayAfterRedirect(now) {
     const election = this.#events.latestReplay;
     if (location.hash !== REPLAY_FRAGMENT || !election || now - election.at > FRESH_MS) return;
+    if (now < Math.max(election.at, this.#firstAt) + POLLED_MS) return;
     location.hash = "#cluster";
     this.#startReplay(election);
   }
 
   /** Replay an election. If there is none, or it is no longer buffered, replay the last write. */
   async #startReplay(event) {
-    const [selection, { live, events }] = [this.#selection, this.#group];
+    const selection = this.#selection;
     const query = { ...(event && { event: event.id }), ...(selection && { region: selection.id }) };
-    const trace = await getJson("replay", query).catch(() => EMPTY_REPLAY);
-    if (selection !== this.#selection || !live.buffer.latest) return;
-    const { nodes } = live.buffer.latest;
-    const failure = events.leaderFailure(event);
-    const replay = new SlowMotion(trace, event, nodes, failure);
-    if (!replay.steps.length && event) return this.#startReplay(null);
-    if (!replay.steps.length) return this.#showError("No recent messages to replay.");
-    this.#replay = replay;
-    replay.show();
+    const { steps } = await getJson("replay", query).catch(() => ({ steps: [] }));
+    if (selection !== this.#selection || !this.#group.live.buffer.latest) return;
+    if (!steps.length && event) return this.#startReplay(null);
+    if (!steps.length) return this.#showError("No recent messages to replay.");
+    this.#replay = new SlowMotion(steps);
+    this.#replay.show();
     this.#showMode();
   }
 

@@ -1,183 +1,150 @@
 /* Computes the scene at a position in a replay. Position 3.5 is the middle of the fourth step. A
-   step's messages leave at its start and arrive before the next step starts. */
+   step's messages leave at its start and arrive before the next step starts.
+
+   Each step comes with the nodes' states, from gateways/web/model/replay. This module only draws
+   them, and shows a value that is missing as unknown. */
 
 import { cellCount } from "../model/cells.js";
 
-const ARRIVAL = { request: [0, 0.55], reply: [-0.2, 0.3] };
-const REPLIES = ["prevote_granted", "vote", "reply"];
+const REQUEST_SPAN = [0, 0.55];
+const REPLY_SPAN = [-0.2, 0.3];
+const MARKERS = {
+  heartbeat: "heartbeat",
+  transfer: "request",
+  pre_vote: "prevote",
+  pre_vote_replies: "prevote_granted",
+  request_vote: "request",
+  vote_replies: "vote",
+  entries: "entries",
+  acknowledged: "reply",
+};
+const REJECTED_MARKERS = { pre_vote_replies: "prevote_rejected", vote_replies: "vote_rejected" };
 
 /** The positions at which a step's messages leave and arrive. */
 export function flightSpan(step, number) {
-  const [leaves, arrives] = ARRIVAL[REPLIES.includes(step.kind) ? "reply" : "request"];
+  const [leaves, arrives] = step.messages[0]?.reply ? REPLY_SPAN : REQUEST_SPAN;
   return [number + leaves, number + arrives];
 }
 
-/** The nodes' states at the start of the replay, as recorded or inferred from the first
-    messages. */
-export function initialStates(steps, states, nodes) {
-  const startsAt = steps[0].at;
-  const others = states.find((state) => state.at > startsAt);
-  return nodes.map((node) => {
-    const recorded = states
-      .filter((state) => state.node === node.name && state.at <= startsAt)
-      .at(-1);
-    const [first] = steps;
-    const isLeader = first.kind !== "timeout" && first.node === node.name;
-    const next = states.find((state) => state.node === node.name && state.at > startsAt) ?? others;
-    const last = next?.last ?? node.log?.last ?? 0;
-    const term = first.kind === "timeout" ? first.term - 1 : first.term;
-    const voted =
-      recorded ?? states.find((state) => state.node === node.name && state.term === term);
-    return {
-      name: node.name,
-      member: node.member,
-      terms: (node.log?.terms ?? []).filter(([, index]) => index <= last),
-      first: node.log?.first ?? 1,
-      role: isLeader ? "leader" : "follower",
-      term,
-      leader: first.kind === "timeout" ? null : first.node,
-      votedFor: voted?.voted_for ?? null,
-      state: "up",
-      timeout: 1,
-      votes: null,
-      last,
-      commit: Math.min(last, next?.commit ?? last),
-    };
-  });
+/** The number of the step that is shown at a position. */
+export function stepAt(steps, position) {
+  const started = steps.findLastIndex((step, number) => flightSpan(step, number)[0] <= position);
+  return Math.max(0, started);
 }
 
-/** The scene at a position. `failure` is the old leader's state, such as killed or partitioned. */
-export function sceneAt(steps, start, position, failure, size) {
-  const nodes = new Map(start.map((node) => [node.name, { ...node }]));
-  steps.forEach((step, number) => {
-    if (number <= position || flightSpan(step, number)[0] <= position)
-      applyStep(nodes, step, number, position, failure);
+/** Whether a node is known to be killed, partitioned, or the like. */
+export const hasFailed = (node) => !["up", "unknown"].includes(node.state);
+
+export function sceneAt(steps, position) {
+  const number = stepAt(steps, position);
+  const rows = steps[number].nodes.map((node) => {
+    const row = toRow(node, votesOf(node, steps, position));
+    return timingOut(row, steps, number, position) ?? row;
   });
-  const rows = [...nodes.values()].map(toRow);
-  const markers = steps.flatMap((step, number) => stepMarkers(step, number, position));
-  const edge = Math.max(1, ...rows.map((row) => cellCount(row.log.last, size)));
-  return { rows, markers, links: buildLinks(steps, rows, position), size, edge };
+  const size = cellSize(steps);
+  const edge = Math.max(1, ...rows.map((row) => cellCount(row.log?.last ?? 0, size)));
+  const markers = stepMarkers(steps[number], number, position);
+  return { rows, markers, links: buildLinks(steps, number), size, edge };
 }
 
-function applyStep(nodes, step, number, position, failure) {
-  const node = nodes.get(step.node);
-  const arrived =
-    position >= flightSpan(step, number)[1] ? step.messages.filter((message) => !message.lost) : [];
-  if (node)
-    EFFECTS[step.kind]?.(node, step, nodes, arrived, {
-      failure,
-      progress: Math.min(1, position - number),
+/** By node, the stretches of positions in which its role, term and state stay the same. */
+export function lifelines(steps) {
+  const starts = steps.map((step, number) => (number ? flightSpan(step, number)[0] : -0.5));
+  const segmentsOf = (row) => {
+    const segments = [];
+    steps.forEach((step, number) => {
+      const { role, term, state } = step.nodes[row];
+      const to = starts[number + 1] ?? steps.length;
+      const last = segments.at(-1);
+      if (last && last.role === role && last.term === term && last.state === state) last.to = to;
+      else segments.push({ role, term, state, from: starts[number], to });
     });
+    return segments;
+  };
+  return new Map(steps[0].nodes.map((node, row) => [node.name, segmentsOf(row)]));
 }
 
-const EFFECTS = {
-  fails(node, step, nodes, arrived, { failure }) {
-    node.state = failure;
-  },
-  timeout(node, step, nodes, arrived, { progress }) {
-    for (const other of nodes.values()) {
-      if (other.role === "leader") continue;
-      other.leader = null;
-      other.timeout = 1 - progress * (other === node ? 1 : 0.75);
-    }
-  },
-  prevote(node) {
-    node.role = "pre-candidate";
-  },
-  request(node, step, nodes, arrived) {
-    Object.assign(node, { role: "candidate", term: step.term, votedFor: node.name });
-    node.votes = ["granted", ...step.messages.map(() => "pending")];
-    node.recipients = step.messages.map((message) => message.to);
-    for (const message of arrived) {
-      const voter = nodes.get(message.to);
-      if (voter && voter.term < step.term)
-        Object.assign(voter, {
-          term: step.term,
-          role: "follower",
-          votedFor: null,
-          leader: null,
-          timeout: 1,
-        });
-    }
-  },
-  vote(node, step, nodes, arrived) {
-    for (const message of step.messages) {
-      if (message.fields.voteGranted && nodes.has(message.from))
-        nodes.get(message.from).votedFor = node.name;
-    }
-    for (const message of arrived) {
-      const box = (node.recipients ?? []).indexOf(message.from) + 1;
-      if (box) node.votes[box] = message.fields.voteGranted ? "granted" : "rejected";
-    }
-  },
-  leader(node, step) {
-    Object.assign(node, { role: "leader", votes: null, leader: node.name });
-    if (!node.terms.some(([term]) => term === step.term))
-      node.terms = [...node.terms, [step.term, node.last + 1]];
-  },
-  entries(node, step, nodes, arrived) {
-    const count = Math.max(1, ...step.messages.map((message) => message.fields.entries ?? 0));
-    node.last += count;
-    for (const message of arrived) {
-      const follower = nodes.get(message.to);
-      if (follower)
-        Object.assign(follower, {
-          last: node.last,
-          terms: node.terms,
-          leader: node.name,
-          timeout: 1,
-        });
-    }
-  },
-  committed(node) {
-    node.commit = node.last;
-  },
-};
+export function markerKind(step, message) {
+  return (message.fields.voteGranted === false ? REJECTED_MARKERS : MARKERS)[step.kind];
+}
 
-function toRow(node) {
-  const log = {
-    first: node.first,
-    last: node.last,
-    commit: node.commit,
-    applied: node.commit,
-    terms: node.terms,
+function toRow(node, votes) {
+  const vote = node.voted_for === undefined ? "unknown" : (node.voted_for ?? "none");
+  return {
+    name: node.name,
+    state: node.state,
+    role: node.role ?? null,
+    term: node.term ?? null,
+    leader: node.leader ?? null,
+    timeout: null,
+    votes,
+    quorum: node.quorum,
+    log: node.log ?? null,
+    note: node.log ? "" : "log unknown",
+    persistentState: `currentTerm ${node.term ?? "unknown"}\nvotedFor ${vote}`,
   };
-  const persistentState = `currentTerm ${node.term}\nvotedFor ${node.votedFor ?? "–"}`;
-  return { ...node, log, conflict: null, snapshot: null, persistentState };
+}
+
+/** The row of a follower whose timer is running out. It is a pre-candidate only afterwards. */
+function timingOut(row, steps, number, position) {
+  const step = steps[number];
+  if (step.kind !== "timeout" || step.node !== row.name) return null;
+  const before = steps[number - 1]?.nodes.find((node) => node.name === row.name);
+  const [start, end] = flightSpan(step, number);
+  if (before?.role !== "follower" || before.state !== row.state || position >= end) return null;
+  return { ...toRow(before, null), timeout: 1 - (position - start) / (end - start) };
+}
+
+/** A candidate's own vote, and the reply of each node that it has asked, or else null. */
+function votesOf(node, steps, position) {
+  if (node.role !== "candidate") return null;
+  const isOwn = (step) => step.node === node.name && step.term === node.term;
+  const request = steps.find((step) => isOwn(step) && step.kind === "request_vote");
+  if (!request) return null;
+  const replies = steps.flatMap((step, number) => {
+    const hasArrived = flightSpan(step, number)[1] <= position;
+    return isOwn(step) && step.kind === "vote_replies" && hasArrived ? step.messages : [];
+  });
+  const others = request.messages.map(({ to }) => {
+    const reply = replies.find((message) => message.from === to);
+    if (!reply) return "pending";
+    return reply.fields.voteGranted ? "granted" : "rejected";
+  });
+  return ["granted", ...others];
+}
+
+/** The cell size at which one message's entries take at most nine cells. */
+function cellSize(steps) {
+  const counts = steps.flatMap((step) => step.messages.map((item) => item.fields.entries ?? 1));
+  return 10 ** Math.floor(Math.log10(Math.max(1, ...counts)));
 }
 
 function stepMarkers(step, number, position) {
   const [leaves, arrives] = flightSpan(step, number);
   if (position < leaves || position >= arrives) return [];
-  const progress = (position - leaves) / (arrives - leaves);
   return step.messages.map((message) => ({
     from: message.from,
     to: message.to,
-    kind: markerKind(step.kind, message),
+    kind: markerKind(step, message),
     term: message.term,
-    lost: message.lost,
-    reply: REPLIES.includes(step.kind),
-    progress,
+    lost: !message.arrives,
+    reply: message.reply,
+    progress: (position - leaves) / (arrives - leaves),
   }));
 }
 
-export function markerKind(kind, message) {
-  if (message.fields.voteGranted === false)
-    return kind === "vote" ? "vote_rejected" : "prevote_rejected";
-  return kind;
+/** Link the node that has last sent or received messages to all others. */
+function buildLinks(steps, number) {
+  const { nodes } = steps[number];
+  const { node: name } =
+    steps.slice(0, number + 1).findLast((step) => step.messages.length) ?? steps[number];
+  const from = nodes.find((node) => node.name === name);
+  return nodes
+    .filter((to) => to !== from)
+    .map((to) => ({ from: name, to: to.name, state: linkState(from, to) }));
 }
 
-function buildLinks(steps, rows, position) {
-  const lastWithMessages = steps.findLast(
-    (step, number) => step.messages.length && flightSpan(step, number)[0] <= position,
-  );
-  const from = lastWithMessages?.node ?? steps[0].node;
-  const isOpen = rows.find((row) => row.name === from).state === "up";
-  return rows
-    .filter((row) => row.name !== from)
-    .map((row) => ({
-      from,
-      to: row.name,
-      state: isOpen && row.state === "up" ? "open" : "dead",
-    }));
+function linkState(from, to) {
+  if (from.state === "partitioned" || to.state === "partitioned") return "partitioned";
+  return from.state === "up" && to.state === "up" ? "open" : "dead";
 }

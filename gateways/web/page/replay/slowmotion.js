@@ -2,44 +2,27 @@
    diagram, using the Raft paper's terms. */
 
 import { byId, el, setText } from "../dom.js";
-import { count, milliseconds, offset, timeOfDay } from "../model/format.js";
+import { count, offset, timeOfDay } from "../model/format.js";
 import { drawDiagram, diagramLayout } from "../canvas/diagram.js";
-import { initialStates, sceneAt } from "./scene.js";
-import { buildSteps } from "./steps.js";
+import { lifelines, sceneAt, stepAt } from "./scene.js";
+import { caption, describe, outcome } from "./texts.js";
 
 const STEP_MS = 1200;
 const PAUSE_OFFSET = 0.28; // pause at this offset into a step, with its messages in flight
-const FAILURE_TEXT = {
-  killed: "was killed",
-  stopped: "was stopped",
-  paused: "was paused",
-  partitioned: "was partitioned",
-  unreachable: "became unreachable",
-};
 
 export class SlowMotion {
   steps;
-  #start;
-  #failure;
-  #size;
   #position = 0;
-  #until = 0; // playback stops at this position
+  #until; // playback stops at this position
   #drawnAt = 0;
-  #lifelines = new Map();
+  #lifelines;
   #elements;
 
-  /** `failure` is the old leader's state, such as killed or partitioned, or null if unknown. */
-  constructor(trace, event, nodes, failure) {
-    const voters = nodes.filter((node) => node.member === "voter").length;
-    this.steps = buildSteps(trace.messages, event, voters);
-    const failed = this.steps.find((step) => step.kind === "fails")?.node;
-    const now = nodes.find((node) => node.name === failed)?.state ?? "up";
-    this.#failure = failure ?? (now in FAILURE_TEXT ? now : "unreachable");
-    this.#size = cellSize(this.steps);
-    if (!this.steps.length) return;
-    this.#start = initialStates(this.steps, trace.states, nodes);
-    for (const node of nodes) this.#lifelines.set(node.name, this.#buildLifeline(node.name));
-    this.#until = this.steps.length - 1 + 0.8;
+  /** `steps` is not empty, and comes from gateways/web/model/replay. */
+  constructor(steps) {
+    this.steps = steps.map((step) => ({ ...step, ...describe(step) }));
+    this.#lifelines = lifelines(steps);
+    this.#until = steps.length - 1 + 0.8;
   }
 
   /** Replace the metrics and events panels with the diagram and the list of steps. */
@@ -54,7 +37,7 @@ export class SlowMotion {
         "div",
         { className: "head" },
         el("h2", {}, "Messages"),
-        el("span", { className: "quiet" }, "time runs left to right; idle periods are compressed"),
+        el("span", { className: "quiet" }, "time runs left to right; long waits are compressed"),
         el(
           "div",
           { className: "player" },
@@ -106,53 +89,23 @@ export class SlowMotion {
     setText(this.#elements.play, this.isPlaying ? "Pause" : "Play");
     this.#drawDiagram();
     this.#showSteps();
-    return this.#scene(this.#position);
+    return sceneAt(this.steps, this.#position);
   }
 
   /** The status line for the current step. */
   get summary() {
-    const step = this.steps[this.#number];
     const [headline, sign] = ["Slow motion.", "replay"];
-    return { sign, headline, rest: `${this.#caption(step)}.`, warning: "" };
+    return { sign, headline, rest: `${caption(this.steps, this.#number)}.`, warning: "" };
   }
 
-  /** The text below the status line: the step number and how long writes were unavailable. */
+  /** The text below the status line: the step number, and how long the election took. */
   get line() {
-    const step = this.steps[this.#number];
-    const fails = this.steps.find((item) => item.kind === "fails");
-    const end = this.steps.findLast((item) => item.kind === "committed" || item.kind === "leader");
-    const downtime =
-      fails && end ? ` Writes were unavailable for ${milliseconds(end.at - fails.at)}.` : "";
-    return `Step ${this.#number + 1} of ${this.steps.length}, ${timeOfDay(step.at, 3)}.${downtime}`;
+    const time = timeOfDay(this.steps[this.#number].at, 3);
+    return `Step ${this.#number + 1} of ${this.steps.length}, ${time}. ${outcome(this.steps)}`;
   }
 
   get #number() {
-    return Math.max(0, Math.min(this.steps.length - 1, Math.floor(this.#position + 0.2)));
-  }
-
-  #caption(step) {
-    const fails = this.steps.findIndex((item) => item.kind === "fails");
-    const position = this.steps.indexOf(step);
-    const failed = fails < 0 ? "" : `${this.steps[fails].node} ${FAILURE_TEXT[this.#failure]}`;
-    if (position === fails) return failed;
-    return (position > fails && failed ? `${failed}; ` : "") + CAPTIONS[step.kind](step);
-  }
-
-  #scene(position) {
-    return sceneAt(this.steps, this.#start, position, this.#failure, this.#size);
-  }
-
-  #buildLifeline(name) {
-    const segments = [];
-    for (let position = -0.5; position < this.steps.length; position += 0.05) {
-      const { role, term, state } = this.#scene(position).rows.find((row) => row.name === name);
-      const last = segments.at(-1);
-      const shown = role === "pre-candidate" ? "follower" : role;
-      if (last && last.role === shown && last.term === term && last.state === state)
-        last.to = position + 0.05;
-      else segments.push({ role: shown, term, state, from: position, to: position + 0.05 });
-    }
-    return segments;
+    return stepAt(this.steps, this.#position);
   }
 
   #drag(x) {
@@ -179,16 +132,14 @@ export class SlowMotion {
       canvas.style.cssText = `width: ${layout.width}px; height: ${layout.height}px`;
     }
     context.setTransform(scale, 0, 0, scale, 0, 0);
-    drawDiagram(context, layout, this.steps, [...this.#lifelines.keys()], this.#position, (name) =>
-      this.#lifelines.get(name),
-    );
+    drawDiagram(context, layout, this.steps, this.#lifelines, this.#position);
   }
 
   #showSteps() {
     const number = this.#number;
     if (this.#elements.shown === number) return;
     this.#elements.shown = number;
-    const origin = (this.steps.find((item) => item.kind === "fails") ?? this.steps[0]).at;
+    const origin = (this.steps.find((item) => item.kind === "failure") ?? this.steps[0]).at;
     this.#elements.list.replaceChildren(
       ...this.steps.map((step, position) => {
         const time = step.at - origin;
@@ -215,26 +166,6 @@ export class SlowMotion {
     );
   }
 }
-
-/** The cell size at which one message's entries take at most nine cells. */
-function cellSize(steps) {
-  const counts = steps.flatMap((step) => step.messages.map((item) => item.fields.entries ?? 1));
-  return 10 ** Math.floor(Math.log10(Math.max(1, ...counts)));
-}
-
-const CAPTIONS = {
-  heartbeat: (step) => `${step.node} is the leader in term ${step.term}`,
-  fails: (step) => `${step.node} fails`,
-  timeout: (step) => `${step.node}’s election timeout expires`,
-  prevote: (step) => `${step.node} requests pre-votes`,
-  prevote_granted: (step) => `${step.node} receives pre-votes`,
-  request: (step) => `${step.node} requests votes`,
-  vote: (step) => `${step.node} receives votes`,
-  leader: (step) => `${step.node} becomes the leader in term ${step.term}`,
-  entries: (step) => `${step.node} replicates entries`,
-  reply: () => "followers acknowledge the entries",
-  committed: () => "the entries are committed",
-};
 
 /** Render the fields of the step's first message, named as in the Raft paper. */
 function renderFields(step) {
