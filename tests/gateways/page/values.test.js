@@ -26,3 +26,33 @@ test("only the lines that differ are marked", () => {
   const marked = diffLines(["{", "a", "b", "}"], ["{", "b", "c", "}"]).map((line) => line.join(""));
   assert.deepEqual(marked, ["{", "−a", "b", "+c", "}"]);
 });
+
+test("JSON is indented without changing a token", () => {
+  const text = String.raw` {"2":[12345678901234567890,1.0, 1e400,-0],"1":{ },
+    "a":"\u00e9\/ \" [,: \\","a":[ [
+    ],{"b" : null}]}`;
+  assert.equal(
+    formatLines(bytes(text), "json").join("\n"),
+    String.raw`{
+  "2": [
+    12345678901234567890,
+    1.0,
+    1e400,
+    -0
+  ],
+  "1": {},
+  "a": "\u00e9\/ \" [,: \\",
+  "a": [
+    [],
+    {
+      "b": null
+    }
+  ]
+}`,
+  );
+});
+
+test("deeply nested JSON stays small enough to show", () => {
+  const lines = formatLines(bytes("[".repeat(5000) + "]".repeat(5000)), "json");
+  assert.ok(lines.join("").length < 1_000_000);
+});

@@ -2,6 +2,8 @@
 
 const strict = new TextDecoder("utf-8", { fatal: true });
 const CONTROL = /[\u0000-\u0008\u000b\u000c\u000e-\u001f\u007f]/;
+const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:]+/g;
+const INDENTS_MAX = 40; // or the size of deeply nested JSON would grow quadratically
 const DIFF_LINES_MAX = 2000; // the diff is quadratic, so skip it for larger values
 
 export const decode = (base64) => Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
@@ -38,7 +40,7 @@ export function availableFormats(bytes) {
 
 /** Render a value in a format, as an array of lines. */
 export function formatLines(bytes, format) {
-  if (format === "json") return JSON.stringify(JSON.parse(decodeText(bytes)), null, 2).split("\n");
+  if (format === "json") return indentJson(decodeText(bytes));
   if (format === "text") return decodeText(bytes).split("\n");
   const lines = [];
   for (let offset = 0; offset < bytes.length; offset += 16) {
@@ -73,6 +75,26 @@ export function diffLines(before, after) {
   }
   return result;
 }
+
+/** Indent valid JSON. Parsing it would round numbers, and reorder or drop an object's names. */
+function indentJson(text) {
+  const lines = [""];
+  let depth = 0;
+  const startLine = () => lines.push("  ".repeat(Math.min(depth, INDENTS_MAX)));
+  for (const [token] of text.matchAll(JSON_TOKEN)) {
+    const opens = token === "{" || token === "[";
+    if (token === "}" || token === "]") {
+      depth -= 1;
+      startLine();
+    }
+    lines[lines.length - 1] += token.startsWith('"') ? token : spaced(token);
+    if (opens) depth += 1;
+    if (opens || token === ",") startLine();
+  }
+  return lines;
+}
+
+const spaced = (token) => (token === ":" ? ": " : token.replace(/\s/g, ""));
 
 /** The longest common subsequence length for every pair of suffixes. */
 function lcsTable(before, after) {
