@@ -56,3 +56,28 @@ test("deeply nested JSON stays small enough to show", () => {
   const lines = formatLines(bytes("[".repeat(5000) + "]".repeat(5000)), "json");
   assert.ok(lines.join("").length < 1_000_000);
 });
+
+test("text that is cut inside a character is still text, but invalid UTF-8 is not", () => {
+  const cut = bytes("a😀").subarray(0, 4);
+  assert.deepEqual(availableFormats(cut, 5), ["text", "bytes"]);
+  assert.deepEqual(formatLines(cut, "text", 5), ["a"]);
+  assert.deepEqual(availableFormats(cut), ["bytes"]);
+  assert.equal(preview(Uint8Array.of(0x61, 0xff), 3), "61 ff");
+});
+
+test("the start of a value is not taken for JSON", () => {
+  assert.deepEqual(availableFormats(bytes("{}"), 3), ["text", "bytes"]);
+});
+
+test("keys that differ only in invisible characters look different", () => {
+  const previews = {
+    "a b": "a b",
+    "a  b": "a␣␣b",
+    " a b ": "␣a b␣",
+    "a\tb\r\n": "a⇥b⟨U+000D⟩↵",
+    "a\u00a0b\u200b": "a⟨U+00A0⟩b⟨U+200B⟩",
+    "\ufeffa b": "⟨U+FEFF⟩a b",
+    "a␣": "a⟨U+2423⟩",
+  };
+  for (const [key, shown] of Object.entries(previews)) assert.equal(preview(bytes(key)), shown);
+});

@@ -55,7 +55,7 @@ export class KeyDetail {
 
   #show(item, selected, before, old) {
     const value = decode(item.value);
-    const formats = availableFormats(value);
+    const formats = availableFormats(value, item.size);
     const format = formats.includes(this.#format) ? this.#format : formats[0];
     const choices = ["text", "json", "bytes"]
       .filter((option) => formats.includes(option))
@@ -81,7 +81,7 @@ export class KeyDetail {
         el("span", { className: "quiet" }, since),
         el("div", { className: "choice" }, ...choices),
       ),
-      renderValue(value, format, old && decode(old.value)),
+      renderValue(value, item.size, format, old && decode(old.value)),
       item.size > value.length
         ? el(
             "button",
@@ -148,9 +148,9 @@ function metadata(item) {
   );
 }
 
-function renderValue(value, format, old) {
+function renderValue(value, size, format, old) {
   if (!value.length) return el("p", { className: "none" }, "(empty)");
-  const lines = formatLines(value, format);
+  const lines = formatLines(value, format, size);
   const isComparable = old && availableFormats(old).includes(format);
   const marked = isComparable
     ? diffLines(formatLines(old, format), lines)

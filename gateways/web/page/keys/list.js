@@ -4,7 +4,7 @@
 import { el, setText } from "../dom.js";
 import { count, pluralize } from "../model/format.js";
 import { getJson, subscribe } from "../api.js";
-import { decode, encode, preview, decodeText } from "./values.js";
+import { decode, encode, preview, decodeText, markInvisible } from "./values.js";
 
 const PAGE_SIZE = 100;
 const DEBOUNCE_MS = 150;
@@ -232,7 +232,7 @@ export class KeyList {
         el(
           "button",
           { className: "plain", onclick: () => this.open(prefix) },
-          el("code", {}, prefix),
+          el("code", {}, markInvisible(prefix)),
           ` ${count(counts[index].count)}`,
         ),
       ),
@@ -250,6 +250,6 @@ export class KeyList {
 }
 
 function emptyText(prefix, space) {
-  if (prefix) return `No keys start with ${prefix}`;
+  if (prefix) return `No keys start with ${markInvisible(prefix)}`;
   return space ? "No keys yet." : "No keys yet. Try: clerk put greeting hello";
 }

@@ -1,7 +1,10 @@
 /* Formats keys and values for display as JSON, text or a hex dump. */
 
-const strict = new TextDecoder("utf-8", { fatal: true });
 const CONTROL = /[\u0000-\u0008\u000b\u000c\u000e-\u001f\u007f]/;
+/* What a reader could not see or count: control and format characters, and all spaces but a single
+   one between other characters. The marks match too, so that a literal one looks different. */
+const INVISIBLE = /^ +| +$| {2,}|(?! )[\p{Cc}\p{Z}\p{Default_Ignorable_Code_Point}␣⇥↵⟨]/gu;
+const MARKS = { " ": "␣", "\t": "⇥", "\n": "↵" };
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:]+/g;
 const INDENTS_MAX = 40; // or the size of deeply nested JSON would grow quadratically
 const DIFF_LINES_MAX = 2000; // the diff is quadratic, so skip it for larger values
@@ -10,10 +13,12 @@ export const decode = (base64) => Uint8Array.from(atob(base64), (char) => char.c
 export const encode = (bytes) =>
   btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 
-/** Decode bytes as printable UTF-8 text, or return null. */
-export function decodeText(bytes) {
+/** Decode bytes as printable UTF-8 text, or return null. If they are only the first of `size`
+    bytes, they may end inside a character, which is left out. */
+export function decodeText(bytes, size = bytes.length) {
+  const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }); // keeps the BOM
   try {
-    const text = strict.decode(bytes);
+    const text = decoder.decode(bytes, { stream: size > bytes.length });
     return CONTROL.test(text) ? null : text;
   } catch {
     return null;
@@ -23,25 +28,30 @@ export function decodeText(bytes) {
 /** A one-line preview of a key or of the first bytes of a value. Binary data is shown in hex. */
 export function preview(bytes, size = bytes.length) {
   if (!size) return "(empty)";
-  const isTruncated = size > bytes.length;
-  for (let end = bytes.length; end > bytes.length - (isTruncated ? 4 : 1); end -= 1) {
-    const text = decodeText(bytes.subarray(0, end)); // truncation may have split a character
-    if (text !== null) return text.replace(/\s+/g, " ") + (isTruncated ? "…" : "");
-  }
-  return hex(bytes.subarray(0, 16)) + (size > 16 ? " …" : "");
+  const text = decodeText(bytes, size);
+  if (text === null) return hex(bytes.subarray(0, 16)) + (size > 16 ? " …" : "");
+  return markInvisible(size > bytes.length ? `${text}…` : text);
 }
 
-/** The formats in which a value can be shown, best first: json, text, bytes. */
-export function availableFormats(bytes) {
-  const text = decodeText(bytes);
+/** Replace what cannot be seen with ␣, ⇥, ↵ or a code point, such as ⟨U+00A0⟩. */
+export function markInvisible(text) {
+  const codePoint = (char) => char.codePointAt(0).toString(16).toUpperCase().padStart(4, "0");
+  const mark = (char) => MARKS[char] ?? `⟨U+${codePoint(char)}⟩`;
+  return text.replace(INVISIBLE, (chars) => Array.from(chars, mark).join(""));
+}
+
+/** The formats in which the first bytes of a value can be shown, best first: json, text, bytes. */
+export function availableFormats(bytes, size = bytes.length) {
+  const text = decodeText(bytes, size);
   if (text === null) return ["bytes"];
-  return isObject(text) ? ["json", "text", "bytes"] : ["text", "bytes"];
+  return size === bytes.length && isObject(text) ? ["json", "text", "bytes"] : ["text", "bytes"];
 }
 
-/** Render a value in a format, as an array of lines. */
-export function formatLines(bytes, format) {
+/** Render the first bytes of a value in a format, as an array of lines. */
+export function formatLines(bytes, format, size = bytes.length) {
+  if (!size) return [];
   if (format === "json") return indentJson(decodeText(bytes));
-  if (format === "text") return decodeText(bytes).split("\n");
+  if (format === "text") return decodeText(bytes, size).split("\n");
   const lines = [];
   for (let offset = 0; offset < bytes.length; offset += 16) {
     const row = bytes.subarray(offset, offset + 16);
