@@ -141,6 +141,23 @@ def test_html_in_keys_and_values_is_shown_as_text(cluster):
     page.close()
 
 
+def open_key(cluster, key):
+    page = cluster.open()
+    page.keyboard.press("/")
+    page.locator(".keys").get_by_title(key, exact=True).click()
+    return page
+
+
+def test_a_long_value_says_what_it_leaves_out_until_all_is_shown(cluster):
+    with cluster.clerk() as clerk:
+        clerk.put("lines", "\n".join(map(str, range(6_000))))
+    with open_key(cluster, "lines") as page:
+        expect(page.locator(".key")).to_contain_text("only the first 5,000 of 6,000 lines")
+        page.get_by_role("button", name="Show all").click()
+        expect(page.locator(".key pre div").last).to_have_text("5999")
+        expect(page.locator(".key")).not_to_contain_text("only the first")
+
+
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_the_page_fits_a_phone_and_follows_its_colour_scheme(cluster, scheme):

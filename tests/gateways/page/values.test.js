@@ -4,7 +4,9 @@ import assert from "node:assert/strict";
 import test from "node:test";
 import {
   diffLines,
+  encode,
   formatLines,
+  markChanges,
   preview,
   availableFormats,
 } from "../../../gateways/web/page/keys/values.js";
@@ -80,4 +82,33 @@ test("keys that differ only in invisible characters look different", () => {
     "a␣": "a⟨U+2423⟩",
   };
   for (const [key, shown] of Object.entries(previews)) assert.equal(preview(bytes(key)), shown);
+});
+
+/** Compare two texts, of which the server sends at most `limit` bytes. Returns the caption and the
+    marked lines. */
+function changes(before, after, format, limit) {
+  const item = (text, mod_revision) => {
+    const value = bytes(text);
+    return { value: encode(value.subarray(0, limit)), size: value.length, mod_revision };
+  };
+  const { caption, lines } = markChanges(item(after, 8), item(before, 7), format);
+  return [caption, ...lines.filter(([sign]) => sign).map((line) => line.join(""))];
+}
+
+test("values that are cut or have too many lines are not compared, and the caption says so", () => {
+  const refusal = ["too large to compare with revision 7"];
+  assert.deepEqual(changes("a\nbb\nc", "a\nc", "text", 3), refusal);
+  assert.deepEqual(changes("a\nb", "a\nbb", "text", 3), refusal);
+  assert.deepEqual(changes("a\n".repeat(3000), "b\n".repeat(3000), "text"), refusal);
+});
+
+test("a diff without marks says why it has none", () => {
+  assert.deepEqual(changes("[1]", "[1]", "json"), ["unchanged since revision 7"]);
+  assert.deepEqual(changes("[1]", "[ 1 ]", "json"), ["only whitespace changed since revision 7"]);
+  assert.match(changes("one", "[1]", "json").join(), /^not compared with revision 7/);
+});
+
+test("an empty value has no lines to add or remove", () => {
+  assert.deepEqual(changes("", "a", "text"), ["changes since revision 7", "+a"]);
+  assert.deepEqual(changes("a", "", "text"), ["changes since revision 7", "−a"]);
 });

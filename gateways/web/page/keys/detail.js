@@ -3,16 +3,18 @@
 import { el } from "../dom.js";
 import { bytes as size, count } from "../model/format.js";
 import { getJson } from "../api.js";
-import { diffLines, decode, formatLines, preview, availableFormats } from "./values.js";
+import { availableFormats, decode, markChanges, preview } from "./values.js";
 
 const LONG_NAME = 60; // longer key names get a smaller font
 const LINES_MAX = 5000;
+const FULL_LINES_MAX = 100_000; // after "Show all"; many more would freeze the page
 const FORMAT_LABELS = { json: "JSON", text: "Text", bytes: "Bytes" };
 
 export class KeyDetail {
   element = el("section", { className: "key", ariaLabel: "Value" });
   #key = null;
   #format = null; // the format the user chose; null means automatic
+  #generation = 0; // responses to the requests of earlier generations are ignored
   #spaces;
 
   constructor(spaces) {
@@ -21,6 +23,7 @@ export class KeyDetail {
 
   clear() {
     this.#key = null;
+    this.#generation += 1;
     this.element.replaceChildren();
   }
 
@@ -32,28 +35,30 @@ export class KeyDetail {
   async open(key, revision = null, full = false) {
     if (key !== this.#key) this.#format = null;
     this.#key = key;
+    this.#generation += 1;
+    const generation = this.#generation;
     const at = revision === null ? {} : { revision };
     const space = this.#spaces.selected.name;
     let item;
     try {
       item = await getJson("key", { space, key, ...at, ...(full ? { full: 1 } : {}) });
     } catch (error) {
+      if (generation !== this.#generation) return;
       return this.element.replaceChildren(
         heading(key),
         el("p", { className: "none" }, error.message),
       );
     }
-    if (key !== this.#key) return;
     const selected = revision ?? item.mod_revision;
     const before = item.revisions.filter(([number]) => number < selected).at(-1);
     const old =
-      before && before[1] !== null && item.size <= 65536
+      before && before[1] !== null
         ? await getJson("key", { space, key, revision: before[0] }).catch(() => null)
         : null;
-    this.#show(item, selected, before, old);
+    if (generation === this.#generation) this.#show(item, selected, old, full);
   }
 
-  #show(item, selected, before, old) {
+  #show(item, selected, old, full) {
     const value = decode(item.value);
     const formats = availableFormats(value, item.size);
     const format = formats.includes(this.#format) ? this.#format : formats[0];
@@ -64,12 +69,14 @@ export class KeyDetail {
           "button",
           {
             ariaPressed: String(option === format),
-            onclick: () => this.#setFormat(option, item, selected, before, old),
+            onclick: () => this.#setFormat(option, item, selected, old, full),
           },
           FORMAT_LABELS[option],
         ),
       );
-    const since = old ? `changes since revision ${count(before[0])}` : "";
+    const { lines, caption } = markChanges(item, old, format);
+    const shown = lines.slice(0, full ? FULL_LINES_MAX : LINES_MAX);
+    const omission = describeOmission(item, value, lines, shown);
     this.element.replaceChildren(
       heading(item.key),
       metadata(item),
@@ -78,11 +85,13 @@ export class KeyDetail {
         "div",
         { className: "head" },
         el("h2", {}, "Value"),
-        el("span", { className: "quiet" }, since),
+        el("span", { className: "quiet" }, caption),
         el("div", { className: "choice" }, ...choices),
       ),
-      renderValue(value, item.size, format, old && decode(old.value)),
-      item.size > value.length
+      omission && el("p", { className: "none" }, omission),
+      item.size ? "" : el("p", { className: "none" }, "(empty)"),
+      shown.length ? renderLines(shown) : "",
+      omission && !full
         ? el(
             "button",
             { onclick: () => this.open(item.key, selected, true) },
@@ -148,22 +157,21 @@ function metadata(item) {
   );
 }
 
-function renderValue(value, size, format, old) {
-  if (!value.length) return el("p", { className: "none" }, "(empty)");
-  const lines = formatLines(value, format, size);
-  const isComparable = old && availableFormats(old).includes(format);
-  const marked = isComparable
-    ? diffLines(formatLines(old, format), lines)
-    : lines.map((line) => ["", line]);
-  const shown = marked
-    .slice(0, LINES_MAX)
-    .map(([sign, line]) =>
-      el(
-        "div",
-        { className: { "+": "new", "−": "removed" }[sign] ?? "" },
-        el("i", {}, sign),
-        line || " ",
-      ),
-    );
-  return el("pre", { tabIndex: 0 }, ...shown);
+/** Say what is left out of a value, or return "" if nothing is. */
+function describeOmission(item, value, lines, shown) {
+  const isWhole = value.length === item.size;
+  if (shown.length < lines.length) {
+    const total = isWhole ? ` of ${count(lines.length)}` : "";
+    return `Showing only the first ${count(shown.length)}${total} lines.`;
+  }
+  return isWhole ? "" : `Showing only the first ${count(value.length)} bytes.`;
+}
+
+function renderLines(lines) {
+  const block = el("pre", { tabIndex: 0 });
+  for (const [sign, line] of lines) {
+    const className = { "+": "new", "−": "removed" }[sign] ?? "";
+    block.append(el("div", { className }, sign && el("i", {}, sign), line || " "));
+  }
+  return block;
 }

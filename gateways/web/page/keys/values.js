@@ -1,5 +1,7 @@
 /* Formats keys and values for display as JSON, text or a hex dump. */
 
+import { count } from "../model/format.js";
+
 const CONTROL = /[\u0000-\u0008\u000b\u000c\u000e-\u001f\u007f]/;
 /* What a reader could not see or count: control and format characters, and all spaces but a single
    one between other characters. The marks match too, so that a literal one looks different. */
@@ -65,9 +67,30 @@ export function formatLines(bytes, format, size = bytes.length) {
   return lines;
 }
 
+/** Render an item of /api/key as {lines, caption}, with its changes since `old` if that is given.
+    The lines are pairs, as from `diffLines`. The caption says what was compared, or why not. */
+export function markChanges(item, old, format) {
+  const value = decode(item.value);
+  const lines = formatLines(value, format, item.size);
+  const unmarked = (caption) => ({ lines: lines.map((line) => ["", line]), caption });
+  if (!old) return unmarked("");
+
+  const oldValue = decode(old.value);
+  const revision = `revision ${count(old.mod_revision)}`;
+  const tooLarge = `too large to compare with ${revision}`;
+  if (value.length < item.size || oldValue.length < old.size) return unmarked(tooLarge);
+  if (item.value === old.value) return unmarked(`unchanged since ${revision}`);
+  if (!availableFormats(oldValue).includes(format))
+    return unmarked(`not compared with ${revision}, which has another format`);
+  const oldLines = formatLines(oldValue, format);
+  if (oldLines.length * lines.length > DIFF_LINES_MAX ** 2) return unmarked(tooLarge);
+  const marked = diffLines(oldLines, lines);
+  const changes = marked.some(([sign]) => sign) ? "changes" : "only whitespace changed";
+  return { lines: marked, caption: `${changes} since ${revision}` };
+}
+
 /** Diff two arrays of lines. Returns [sign, line] pairs, where sign is "", "+" or "−". */
 export function diffLines(before, after) {
-  if (before.length * after.length > DIFF_LINES_MAX ** 2) return after.map((line) => ["", line]);
   const common = lcsTable(before, after);
   const result = [];
   let [i, j] = [0, 0];
