@@ -84,7 +84,11 @@ class KeyBrowser:
         if item.mod_revision not in dict(revisions):
             revisions.append((item.mod_revision, len(item.value)))
         value_bytes = None if query.get("full") else VALUE_BYTES
-        return _item_json(item, value_bytes) | {"revisions": sorted(revisions)}
+        return _item_json(item, value_bytes) | {
+            "revisions": sorted(revisions),
+            "has_ttl": bool(item.deadline_ms),
+            "remaining_s": await _remaining_s(space, item),
+        }
 
     def watch(self, query: Query) -> AsyncGenerator[bytes]:
         """Stream changes under `prefix` as server-sent events. Ends if the watch fails.
@@ -184,6 +188,18 @@ async def _count(space: AsyncClerk, start: bytes, end: bytes) -> dict[str, Any]:
     request = op.with_revision(op.count(start=start, end=end, consistency=STALE))
     revision, count = await space.call(request)
     return {"revision": revision, "count": count}
+
+
+async def _remaining_s(space: AsyncClerk, item: Item) -> float | None:
+    """Return what is left of an item's TTL, or None if it has none or the key has changed since.
+
+    This is an upper bound, because a follower's clock advances only with the log.
+    """
+    if not item.deadline_ms:
+        return None
+    is_current = op.mod_revision(item.key) == item.mod_revision
+    outcome = await space.call(op.txn([is_current], [op.ttl(item.key)], consistency=STALE))
+    return outcome.results[0] if outcome.succeeded else None
 
 
 async def _revisions(space: AsyncClerk, key: bytes, known: int) -> list[tuple[int, int | None]]:

@@ -158,6 +158,18 @@ def test_a_long_value_says_what_it_leaves_out_until_all_is_shown(cluster):
         expect(page.locator(".key")).not_to_contain_text("only the first")
 
 
+def test_a_ttl_is_shown_for_the_revisions_that_have_one(cluster):
+    with cluster.clerk() as clerk:
+        clerk.put("session", "ann", ttl=3_600)
+        with open_key(cluster, "session") as page:
+            facts = page.locator(".key .facts")
+            expect(facts).to_contain_text(re.compile(r"TTLat most 3,\d{3} s left"))
+            clerk.persist("session")
+            expect(facts).not_to_contain_text("TTL")
+            page.locator(".cells button").first.click()
+            expect(facts).to_contain_text("TTLset at this revision")
+
+
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_the_page_fits_a_phone_and_follows_its_colour_scheme(cluster, scheme):

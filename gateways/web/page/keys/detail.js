@@ -148,6 +148,7 @@ function metadata(item) {
     ["Version", count(item.version)],
     ["Created", count(item.create_revision)],
     ["Lease", item.lease ? String(item.lease) : "none"],
+    ...(item.has_ttl ? [["TTL", describeTtl(item.remaining_s)]] : []),
     ["Size", size(item.size)],
   ];
   return el(
@@ -155,6 +156,11 @@ function metadata(item) {
     { className: "facts" },
     ...fields.map(([name, text]) => el("div", {}, el("dt", {}, name), el("dd", {}, text))),
   );
+}
+
+/** The pane is not updated as time passes, so it states a bound, which stays true. */
+function describeTtl(seconds) {
+  return seconds === null ? "set at this revision" : `at most ${count(Math.ceil(seconds))} s left`;
 }
 
 /** Say what is left out of a value, or return "" if nothing is. */
