@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from ...jobs import Queue
+from ...jobs.error_text import error_headline
 from ...jobs.monitoring.discovery import Search
 from ...jobs.monitoring.queues import ListedJob, QueueReader
 from ..commands import Group
@@ -189,7 +190,6 @@ def _fields(job: ListedJob) -> dict[str, Any]:
 
 def _row(job: ListedJob) -> list[object]:
     absent = "unknown" if job.state == "running" else "-"
-    _, _, last_error_line = job.error.rpartition("\n")
     return [
         _cell(job.id, 0),
         job.state,
@@ -198,7 +198,7 @@ def _row(job: ListedJob) -> list[object]:
         _cell(job.worker or absent, 0),
         local_time(job.claimed_at) if job.claimed_at else absent,
         _cell(job.value),
-        _cell(last_error_line),
+        _cell(error_headline(job.error)),
     ]
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from ...client import Clerk, KvorumError, NoSuchSpace, PermissionDenied, Target
+from ...jobs.error_text import error_headline
 from ...jobs.monitoring.discovery import Names, Search, as_text
 from ...jobs.monitoring.overview import read_overview
 from ...jobs.monitoring.queues import QueueStatus
@@ -99,8 +100,7 @@ def _check_schedule(status: ScheduleStatus, space: str) -> Iterator[Finding]:
     if status.is_ahead:
         yield _finding(FAILED, f"{job} is scheduled impossibly far ahead, at {due}", FIX_CLOCK)
     if status.failure:
-        _, _, last_line = status.failure.error.rpartition("\n")
-        error = last_line[:ERROR_CHARACTERS_MAX]
+        error = error_headline(status.failure.error)[:ERROR_CHARACTERS_MAX]
         reason = "its last attempt was lost" if status.failure.outcome == "lost" else repr(error)
         yield _finding(WARNING, f"{job} is failing: {reason}", FIX_FAILING.format(name=name))
     if status.is_overdue:

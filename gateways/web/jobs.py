@@ -7,7 +7,7 @@ from typing import Any
 
 from ...client import Clerk, Target, op
 from ...jobs import Attempt
-from ...jobs.error_text import ERROR_BYTES_MAX
+from ...jobs.error_text import ERROR_BYTES_MAX, error_headline
 from ...jobs.monitoring.discovery import Search, as_text
 from ...jobs.monitoring.overview import read_overview
 from ...jobs.monitoring.queues import ListedJob, QueueReader, QueueStatus
@@ -88,6 +88,7 @@ def _job_json(job: ListedJob) -> dict[str, Any]:
         "size": len(job.value),
         "failures": job.failures,
         "error": job.error[:ERROR_BYTES_MAX],
+        "headline": error_headline(job.error[:ERROR_BYTES_MAX]),
         "worker": job.worker,
         "claimed_at": _unix_ms(job.claimed_at),
     }

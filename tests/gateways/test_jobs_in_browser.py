@@ -47,7 +47,7 @@ def jobs_tab(*options: str):
 
 
 def fail():
-    raise ValueError(HOSTILE)
+    raise ValueError(f"{HOSTILE}\nsecond line")
 
 
 def test_the_tab_follows_queues_and_schedules_and_shows_their_text_verbatim(tmp_path):
@@ -63,6 +63,7 @@ def test_the_tab_follows_queues_and_schedules_and_shows_their_text_verbatim(tmp_
                 fail()
         expect(status).to_contain_text("21 dead letters")
         letter = detail.locator("details").nth(1)
+        expect(letter.locator("summary .bad")).to_have_text(f"ValueError: {HOSTILE}")
         letter.locator("summary").click()
         expect(letter.locator("pre")).to_contain_text("Traceback")
         expect(letter.locator("p")).to_contain_text(HOSTILE)
@@ -83,7 +84,7 @@ def test_the_tab_follows_queues_and_schedules_and_shows_their_text_verbatim(tmp_
             scheduler.trigger("report")
             expect(status).to_contain_text("1 failing schedule")
         page.get_by_role("button", name="report").click()
-        expect(detail.locator(".runs pre")).to_have_text(f"ValueError: {HOSTILE}")
+        expect(detail.locator(".runs pre")).to_have_text(f"ValueError: {HOSTILE}\nsecond line")
         page.set_viewport_size({"width": 390, "height": 844})
         assert page.evaluate("document.documentElement.scrollWidth") <= 390
 

@@ -50,3 +50,12 @@ def test_dead_letters_are_discarded_without_the_waiting_jobs(clerk, run):
     assert run("queue", "discard", "discarded", "--all")[1] == b"deleted 2 dead letters\n"
     assert queue.counts() == (1, 0, 0, 0)
     clerk.delete_prefix("discarded//")
+
+
+def test_a_waiting_job_is_listed_with_the_headline_of_its_error(cluster, run):
+    with cluster.clerk(30) as db:
+        queue = Queue(db, "retries")
+        queue.put("job")
+        queue.take().fail(ValueError("bad address\nsee the log"))
+        assert run("queue", "jobs", "retries")[1].endswith(b"  ValueError: bad address\n")
+        db.delete_prefix("retries/")

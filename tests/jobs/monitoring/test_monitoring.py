@@ -311,6 +311,21 @@ def test_the_commands_that_doctor_suggests_name_the_space(db):
     assert f"`clerk queue discard NAME --space {db.target.space.decode()} --all`" in finding.fix
 
 
+def test_doctor_quotes_the_headline_of_a_failing_jobs_error(db):
+    def fail():
+        raise ValueError("bad address\nsee the log")
+
+    scheduler = Scheduler(db)
+    scheduler.cron(RARELY, name="quoted")(fail)
+    with scheduler:
+        scheduler.trigger("quoted")
+        until(lambda: schedule(db).failure)
+
+    (finding,) = [each for each in check_jobs(db.target) if "'quoted'" in each.detail]
+
+    assert finding.detail.endswith("is failing: 'ValueError: bad address'")
+
+
 def test_a_collector_may_be_garbage_collected_while_a_clerk_connects(cluster):
     """Connecting creates a pipe while it holds a lock, which `Clerk.close` also takes."""
     program = f"""

@@ -70,7 +70,7 @@ function deadLetters(letters) {
     el(
       "details",
       { "data-key": letter.id, open: index === 0 },
-      el("summary", {}, code(letter.id), " ", flagged(letter.error.split("\n").at(-1), true)),
+      el("summary", {}, code(letter.id), " ", flagged(letter.headline, true)),
       el("p", {}, `${pluralize(letter.failures, "failure")}. Value: `, code(valueOf(letter))),
       el("pre", {}, letter.error),
     ),
