@@ -45,8 +45,8 @@ class Result(NamedTuple):
 
 
 def local_time(moment: datetime) -> str:
-    """Return a date and time in this machine's time zone."""
-    return f"{moment.astimezone():%Y-%m-%d %H:%M:%S}"
+    """Return a date and time in this machine's time zone, with the zone's name."""
+    return f"{moment.astimezone():%Y-%m-%d %H:%M:%S %Z}"
 
 
 def missing_key(key: bytes, fields: dict[str, Any]) -> Result:

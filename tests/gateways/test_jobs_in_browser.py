@@ -33,7 +33,7 @@ def jobs_tab(*options: str):
             assert server.stdout
             url = json.loads(server.stdout.readline())["url"]
             with chromium() as browser:
-                page = browser.new_page()
+                page = browser.new_page(timezone_id="Asia/Tokyo")
                 errors = []
                 methods = set()
                 page.on("pageerror", lambda error: errors.append(error))
@@ -85,6 +85,7 @@ def test_the_tab_follows_queues_and_schedules_and_shows_their_text_verbatim(tmp_
             expect(status).to_contain_text("1 failing schedule")
         page.get_by_role("button", name="report").click()
         expect(detail.locator(".runs pre")).to_have_text(f"ValueError: {HOSTILE}\nsecond line")
+        expect(detail.locator(".facts")).to_contain_text("21:00:00 GMT+9")
         page.set_viewport_size({"width": 390, "height": 844})
         assert page.evaluate("document.documentElement.scrollWidth") <= 390
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+from datetime import datetime
 
 from kvorum.cli.output import ExitCode
 from kvorum.jobs import Scheduler
@@ -19,6 +20,8 @@ def test_a_job_is_listed_triggered_and_removed(cluster, run):
     job = json.loads(run("schedule", "list", "--json")[1])
     assert job["last"]["holder"].endswith(f":{os.getpid()}") and "-02-29T" in job["next_at"]
     assert (job["failing"], job["overdue"], job["last_success_at"]) == (True, False, None)
+    zone = datetime.fromisoformat(job["next_at"]).astimezone().tzname()
+    assert run("schedule", "list")[1].decode().endswith(f":00 {zone}\n")
     _, row = run("schedule", "history", "report")[1].splitlines()
     assert b"(manual)" in row and b"ZeroDivisionError" in row
 

@@ -10,6 +10,7 @@ const STATES = { ready: "Ready", delayed: "Delayed", running: "Running", dead: "
 const UNKNOWN = "unknown";
 
 const day = new Intl.DateTimeFormat("en-US", { dateStyle: "medium" });
+const zoned = new Intl.DateTimeFormat("en-US", { timeZoneName: "short" });
 
 /** `jobs` is the response of /api/queue, and `samples` is the queue's trend. */
 export function queueDetail(queue, jobs, samples, isFirstPage) {
@@ -101,4 +102,5 @@ const section = (title, ...content) => el("section", {}, el("h3", {}, title), ..
 const fact = (title, ...content) => el("div", {}, el("dt", {}, title), el("dd", {}, ...content));
 const code = (text) => el("code", { title: text }, text);
 const valueOf = (job) => preview(decode(job.value), job.size);
-const moment = (ms) => `${day.format(ms)}, ${timeOfDay(ms)}`;
+const zone = (ms) => zoned.formatToParts(ms).find(({ type }) => type === "timeZoneName").value;
+const moment = (ms) => `${day.format(ms)}, ${timeOfDay(ms)} ${zone(ms)}`;
