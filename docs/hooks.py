@@ -9,6 +9,7 @@ import posixpath
 import re
 import sys
 from collections.abc import Iterator
+from html import escape, unescape
 from importlib.metadata import distribution
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -48,6 +49,17 @@ API_SOURCES = (
     "messages",
 )
 RELATIVE_LINK = re.compile(r"(?<=\]\()([\w.@/-]+)(#[\w-]*)?(?=\))")
+CODE_BLOCK = re.compile(r"(<pre>(?:<span></span>)?<code)>(.*?)(?=</code>)", re.DOTALL)
+SHELL_COMMAND = re.compile(
+    r"""
+    ^\$\ (
+        .*(?<!<)<<-?\ *['"]?(\w+).*\n (?:.*\n)*? \t*\2$  # with a here-document
+        | (?:.*(?:\\|\||&&)\n)* .*  # with the lines that continue it
+    )
+    """,
+    re.MULTILINE | re.VERBOSE,
+)
+PYTHON_STATEMENT = re.compile(r"^>>> (.*(?:\n\.\.\.(?: .*)?$)*)", re.MULTILINE)
 # Markdown reads the prompt `>>>` as three nested quotations.
 GARBLED_EXAMPLE = re.compile(r"(<blockquote>\s*){3}")
 
@@ -110,10 +122,15 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
-    """Load the site's copy of Mermaid on pages with diagrams, or the theme would use a CDN."""
+    """Tell the copy buttons what to copy, and load the scripts of a page with diagrams.
+
+    Without the site's copy of Mermaid, the theme would use a CDN.
+    """
+    html = CODE_BLOCK.sub(_copying_only_commands, html)
     if 'class="mermaid"' not in html:
         return html
-    return f'{html}<script src="{get_relative_url(MERMAID, page.url)}"></script>'
+    urls = (get_relative_url(script, page.url) for script in (MERMAID, "diagrams.js"))
+    return html + "".join(f'<script src="{url}"></script>' for url in urls)
 
 
 def on_post_page(html: str, page: Page, **_: object) -> None:
@@ -123,6 +140,18 @@ def on_post_page(html: str, page: Page, **_: object) -> None:
             "%s shows an example as a quotation: put it under `Examples:` in its docstring",
             page.file.src_uri,
         )
+
+
+def _copying_only_commands(block: re.Match[str]) -> str:
+    """Make the copy button of a block that starts with a prompt omit the prompts and the output."""
+    text = unescape(re.sub(r"<[^>]*>", "", block[2]))
+    if text.startswith("$ "):
+        commands = [match[1] for match in SHELL_COMMAND.finditer(text)]
+    elif text.startswith(">>> "):
+        commands = [re.sub(r"\n\.\.\. ?", "\n", each) for each in PYTHON_STATEMENT.findall(text)]
+    else:
+        return block[0]
+    return f'{block[1]} data-copy="{escape("\n".join(commands))}">{block[2]}'
 
 
 def _repository_path(page: File, target: str) -> str:
