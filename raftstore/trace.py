@@ -272,7 +272,9 @@ class MessageTrace:
             before: int = message.prev_log_index
             last = before + len(message.entries)
             is_sampled = (
-                before // self._sample_interval != last // self._sample_interval or before == last
+                before == last
+                or before // self._sample_interval != last // self._sample_interval
+                or message.entries[-1].term != message.prev_log_term  # an election's replay ends so
             )
             if is_sampled:
                 peer = message.target if direction == SENT else message.source

@@ -298,7 +298,7 @@ def random_replays(seed: int) -> list[Replay]:
         for _ in range(random.choice([1, 4, 8])):
             world.run(random.randint(1, 150))
             if random.random() < 0.5:
-                world.write()
+                world.write(random.randint(1, 3))
         world.compact(random.choice(list(world.nodes.values())))
         if random.random() < 0.3:
             early += fetch(world, with_write=True)[-2:]
@@ -341,7 +341,7 @@ def test_many_random_elections_are_replayed_truthfully(request):
 @pytest.fixture
 def world() -> World:
     """Three nodes that have elected a leader, before any page was opened."""
-    world = World(0, Conditions())
+    world = World(0, Conditions(sample_every=2))  # as the gateway samples an idle cluster
     world.run(1_000)
     return world
 
@@ -356,7 +356,7 @@ def last_replay(world: World) -> Replay:
 
 def kill_leader(world: World) -> Node:
     world.run(200)
-    world.write()
+    world.write(2)
     world.run(500)
     leader = world.leader
     assert leader is not None
@@ -373,8 +373,11 @@ def assert_everything_is_known(replay: Replay, *, except_node: str = "") -> None
             assert all(term for _, term in row["entries"]), scene
 
 
-def test_a_watched_failover_shows_every_state(world):
+@pytest.mark.parametrize("earlier_entries", [0, 1])
+def test_a_watched_failover_shows_every_state(world, earlier_entries):
+    """The new leader's first entry is shown, whether or not its index is in the sample."""
     world.open_page()
+    world.write(earlier_entries)
     old = f"node{kill_leader(world).server_id}"
 
     replay = last_replay(world)
@@ -437,7 +440,7 @@ def test_a_handover_is_replayed_as_one(world, is_removal):
 def test_a_write_is_replayed_with_its_own_index(world):
     world.open_page()
     world.run(500)
-    world.write()
+    world.write(1)
     world.run(500)
 
     (replay,) = show(fetch(world, with_write=True)[-1:])

@@ -161,9 +161,9 @@ class World:
             node.call(event, *args)
             self._flush(node)
 
-    def write(self) -> None:
+    def write(self, entries: int) -> None:
         if leader := self.leader:
-            self.call(leader, core.propose, (b"x",) * self.random.randint(1, 3))
+            self.call(leader, core.propose, (b"x",) * entries)
 
     def recover(self, node: Node) -> None:
         """Restart, resume or reconnect a node."""

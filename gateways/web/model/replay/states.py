@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from .....client.admin.trace import SENT, node_of
-from .evidence import Evidence, Message, Record
-from .steps import Step
+from .evidence import UNREACHABLE, Evidence, Message, Record
+from .steps import Kind, Step
 
 FRESH_US = 200_000
 """A log that was reported this long before a replay's first step is still shown."""
@@ -78,23 +78,32 @@ class _Replay:
         Its `state` is "up", a failure such as "killed", or "unknown". If the node is not known to
         have been running, it has no role, and the other values are the last ones that are known.
         """
-        step = self._steps[number]
         time = self._time_for(node, number)
         record = self._evidence.latest(node, time)
+        is_running = record is not None and self._evidence.is_traced(node, record.at, time)
+        state: State = {}
+        if record and (is_running or record.at >= self._start):
+            state = self._reported(record, time)
+
         unreported = self._last_unreported(node, number)
         if unreported and (record is None or _supersedes(unreported, record)):
-            state = self._implied_by(unreported)
-            is_running = unreported in step.messages
-        elif record:
-            is_running = self._evidence.is_traced(node, record.at, time)
-            state = self._reported(record, time) if is_running or record.at >= self._start else {}
-        else:
-            state, is_running = {}, False
+            # An acknowledgement proves that the log is no longer the reported one.
+            is_log_outdated = unreported.record.rpc.name == "AppendEntries"
+            state = _only(state, () if is_log_outdated else ("log",)) | self._implied_by(unreported)
+            is_running = unreported in self._steps[number].messages
+
         if not is_running:
-            state = {key: state[key] for key in ("term", "voted_for", "log") if key in state}
-        failure = self._evidence.failure(node, step.at, self._end)
-        condition = failure.failure if failure else "up" if is_running else UNKNOWN
+            state = _only(state, ("term", "voted_for", "log"))
+        condition = self._failure(node, number) or ("up" if is_running else UNKNOWN)
         return {"name": self.name(node), "state": condition, **state}
+
+    def _failure(self, node: int, number: int) -> str | None:
+        """Return a node's failure at a step. Mere silence counts only for the failed leader."""
+        period = self._evidence.failure(node, self._steps[number].at, self._end)
+        if period is None:
+            return None
+        failed = {step.node for step in self._steps[: number + 1] if step.kind is Kind.FAILURE}
+        return period.failure if period.failure != UNREACHABLE or node in failed else None
 
     def _arrives(self, message: Message) -> bool:
         """Return whether the target has reported the message. A paused one reads it too late."""
@@ -160,6 +169,10 @@ class _Replay:
         later = self._evidence.between(record.node, time, self._end + FRESH_US)
         following = later[0] if later else None
         return following if following and following.state.term == record.state.term else None
+
+
+def _only(state: State, keys: tuple[str, ...]) -> State:
+    return {key: state[key] for key in keys if key in state}
 
 
 def _supersedes(message: Message, record: Record) -> bool:

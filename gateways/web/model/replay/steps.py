@@ -92,7 +92,7 @@ def election_steps(evidence: Evidence, elected_at: int) -> list[Step]:
 
 
 def write_steps(evidence: Evidence, now: int) -> list[Step]:
-    """Return the steps of the latest committed write, or else the latest round of heartbeats."""
+    """Return the steps of the latest sampled write, or else of the latest heartbeats."""
     start, end = now - LATEST_US, now - POLLED_US
     newest_first = sorted(evidence.of_all_nodes(start, end), key=_AT, reverse=True)
     for append in filter(_sends_uncommitted_entries, newest_first):

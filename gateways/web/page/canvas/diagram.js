@@ -76,7 +76,7 @@ function drawLifeline(context, layout, name, y, segments, position) {
   context.textAlign = "left";
   context.textBaseline = "middle";
   context.fillText(name, 0, y);
-  segments.forEach((segment) => {
+  segments.forEach((segment, number) => {
     for (const [from, to, alpha] of [
       [segment.from, Math.min(segment.to, position), 1],
       [Math.max(segment.from, position), segment.to, 0.35],
@@ -105,7 +105,7 @@ function drawLifeline(context, layout, name, y, segments, position) {
       );
     }
     context.globalAlpha = 1;
-    if (!hasFailed(segment) || segment.from <= -0.5) return;
+    if (!number || !hasFailed(segment) || hasFailed(segments[number - 1])) return;
     const x = layout.x(segment.from);
     stroke(context, colours.danger, 2.2, [
       [x - 5, y - 5],
@@ -174,12 +174,12 @@ function drawWaits(context, layout, steps) {
   steps.forEach((step, number) => {
     const next = steps[number + 1];
     if (!next || next.at - step.at < 20) return;
-    const text = `${milliseconds(next.at - step.at)} pass`;
+    const text = `+${milliseconds(next.at - step.at)}`;
     context.font = font(11);
     context.fillStyle = palette().secondary;
     context.textAlign = "left";
     context.textBaseline = "middle";
-    if (context.measureText(text).width < layout.column * 2)
+    if (context.measureText(text).width < layout.column - 4)
       context.fillText(text, layout.x(number) + 4, layout.bottom - 12);
   });
 }
