@@ -280,10 +280,15 @@ def toggle_page(world: World, *_: Node) -> None:
         world.open_page()
 
 
-DISTURBANCES: list[Callable[[World, Node, Node], None]] = [
-    *[fail, recover] * 3,
-    *[cut_off, transfer, change_members, toggle_page],
-]
+DISTURBANCES: dict[Callable[[World, Node, Node], None], int] = {
+    fail: 3,
+    recover: 3,
+    cut_off: 1,
+    transfer: 1,
+    change_members: 1,
+    toggle_page: 1,
+}
+"""The disturbances, and their weights."""
 
 
 def random_replays(seed: int) -> list[Replay]:
@@ -303,7 +308,7 @@ def random_replays(seed: int) -> list[Replay]:
         if random.random() < 0.3:
             early += fetch(world, with_write=True)[-2:]
         nodes = list(world.nodes.values())
-        disturb = random.choice(DISTURBANCES)
+        (disturb,) = random.choices(list(DISTURBANCES), list(DISTURBANCES.values()))
         disturb(world, world.leader or random.choice(nodes), random.choice(nodes))
     world.open_page()
     world.run(700)
