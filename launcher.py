@@ -105,3 +105,5 @@ if __name__ == "__main__":
     require_normal_imports()  # or the next line would load packages that only .venv may have
     import_checkout()
     sys.exit(main())
+elif __name__ == "__mp_main__":  # a process of `kvorum bench --processes`
+    import_checkout()

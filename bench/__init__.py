@@ -1,4 +1,5 @@
 """Benchmarks. `python -m kvorum.bench` lists them, and `support/` has what they share.
 
-Read `quick/` first, which `make bench` runs, and then `load.py`, which generates its load.
+Read `quick/` first, which `make bench` runs, and then the package `loadgen/`, which generates its
+load and that of `kvorum bench`.
 """

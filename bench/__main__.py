@@ -19,12 +19,6 @@ BENCHMARKS = (
         "2 minutes",
     ),
     Benchmark(
-        "load",
-        "How many requests can my own cluster serve?",
-        "10 seconds",
-        "--endpoints, or else it starts a cluster",
-    ),
-    Benchmark(
         "versus",
         "How do throughput, watches, memory and downtime compare with etcd's?",
         "an hour, or 10 minutes with --quick",
@@ -58,6 +52,7 @@ def main() -> None:
         print(benchmark.question)
         print(f"    python -m kvorum.bench.{benchmark.name}")
         print(f"    Takes about {benchmark.duration}. Needs {benchmark.needs}.\n")
+    print("To measure a cluster of your own, run `kvorum bench`.")
     print("Run `make env` first. Each has --help, and docs/reference/benchmarks has the results.")
 
 

@@ -41,6 +41,23 @@ def merging_repeated_signals() -> Iterator[None]:
 
 
 @contextmanager
+def finishing_early() -> Iterator[Callable[[], bool]]:
+    """Yield a function that says whether the block has been asked to stop.
+
+    The block can then end its work in an orderly way. A second request raises `KeyboardInterrupt`.
+    """
+    requests = StopRequests()
+
+    def count(number: int, _frame: FrameType | None) -> None:
+        is_repeated_hangup = requests.count and number == signal.SIGHUP
+        if not is_repeated_hangup and requests.accept_signal() and requests.count > 1:
+            raise KeyboardInterrupt
+
+    with _handling(stop_signals(), count):
+        yield lambda: requests.count > 0
+
+
+@contextmanager
 def postponing_signals() -> Iterator[Callable[[], None]]:
     """Hold back Ctrl-C and termination until the block ends, or calls the function that it gets.
 

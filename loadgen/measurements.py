@@ -1,6 +1,7 @@
 """Records a load's latencies, merges them across processes, and summarizes them."""
 
 import math
+import time
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any, NamedTuple
@@ -9,7 +10,7 @@ Latencies = Counter[int]
 """A histogram: the number of operations for each latency in microseconds."""
 
 LoadResult = dict[str, Any]
-"""The summary of one run, as printed by `bench.load --json`."""
+"""The summary of one run, as printed by `kvorum bench --json`."""
 
 
 class Recorder:
@@ -28,7 +29,15 @@ class Recorder:
     def start(self, now: float, seconds: float) -> None:
         """Start the clock, and set the deadline to `seconds` from `now`."""
         self.started = self.ended = now
-        self.deadline = min(self.deadline, now + seconds)  # `end` may have been called already
+        self.deadline = now + seconds
+
+    def on_success(self, started: float) -> None:
+        """Record a successful operation that has just completed."""
+        now = time.perf_counter()
+        self.minute[int((now - started) * 1e6)] += 1
+        if now - self.ended > self.longest_pause_s:
+            self.longest_pause_s = now - self.ended
+        self.ended = now
 
     @property
     def ops(self) -> int:

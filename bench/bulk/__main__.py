@@ -3,6 +3,9 @@
 The data is in $TMPDIR, so point that at the disk to measure.
 """
 
+if not __package__:  # run by its path, so that the imports below would fail
+    raise SystemExit("run this as `python -m kvorum.bench.bulk`, after `make env`")
+
 import argparse
 import asyncio
 import sys

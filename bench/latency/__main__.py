@@ -6,6 +6,9 @@ Each node has its own disk, and is one round trip away from the other nodes and 
 It must run as root, and takes about nine minutes.
 """
 
+if not __package__:  # run by its path, so that the imports below would fail
+    raise SystemExit("run this as `python -m kvorum.bench.latency`, after `make env`")
+
 import argparse
 import os
 import sys

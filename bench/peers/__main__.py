@@ -6,6 +6,9 @@ The systems take turns in short rounds, so that a change in the machine's speed 
 Each cell is the median of its rounds. Systems that are not installed are left out.
 """
 
+if not __package__:  # run by its path, so that the imports below would fail
+    raise SystemExit("run this as `python -m kvorum.bench.peers`, after `make env`")
+
 import argparse
 import statistics
 import sys

@@ -4,6 +4,9 @@ This is what `make bench` runs. If etcd is installed, the two systems take turns
 cluster. The clients are the tasks of one Python process, which share one connection.
 """
 
+if not __package__:  # run by its path, so that the imports below would fail
+    raise SystemExit("run this as `python -m kvorum.bench.quick`, after `make env`")
+
 import argparse
 import sys
 import time
@@ -13,10 +16,10 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
+from ...loadgen.measurements import LoadResult
 from ...platforms.signals import raise_on_termination
 from ..support.downtime import downtime_ms, kill_leader
 from ..support.machine import describe_machine, git_commit
-from ..support.measurements import LoadResult
 from ..support.processes import CHECKOUT
 from ..support.report import markdown
 from ..support.systems.base import VALUE_BYTES, Load, System

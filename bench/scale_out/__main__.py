@@ -3,6 +3,9 @@
 It times real processes, which needs an idle machine, and root to give all nodes equal CPU time.
 """
 
+if not __package__:  # run by its path, so that the imports below would fail
+    raise SystemExit("run this as `python -m kvorum.bench.scale_out`, after `make env`")
+
 import argparse
 import sys
 from importlib.util import find_spec

@@ -24,11 +24,11 @@ from ...cluster.launch.bootstrap import bootstrap_new_nodes
 from ...cluster.testing import reserve_ports
 from ...config import TESTING, Config
 from ...kv.clerk.op.admin import list_regions
+from ...loadgen.measurements import Latencies, percentile_ms
 from ...net.keys import make_key
 from ...platforms.descriptors import raise_descriptor_limit
 from ...platforms.memory import tune_garbage_collector
 from ...platforms.signals import raise_on_termination
-from ..support.measurements import Latencies, percentile_ms
 from ..support.processes import SystemFailed, cpu_seconds
 from . import clock
 from .loads import (

@@ -7,6 +7,9 @@ table row) on every system, and the tables show the medians over the rounds. The
 `idle` workloads start a fresh cluster each time.
 """
 
+if not __package__:  # run by its path, so that the imports below would fail
+    raise SystemExit("run this as `python -m kvorum.bench.versus`, after `make env`")
+
 import argparse
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -14,10 +17,10 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from ...loadgen.measurements import LoadResult
 from ...platforms.descriptors import descriptor_limit, raise_descriptor_limit
 from ...platforms.signals import raise_on_termination
 from ..support.machine import describe_machine, git_commit
-from ..support.measurements import LoadResult
 from ..support.processes import SystemFailed
 from ..support.report import RESULTS_DIRECTORY, save_results
 from ..support.systems.base import VALUE_BYTES, Load, System

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import NamedTuple
 
-from ..support.measurements import LoadResult
+from ...loadgen.measurements import LoadResult
 from ..support.report import markdown
 from .workloads import LOADS
 

@@ -4,8 +4,8 @@ import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
+from ...loadgen.measurements import LoadResult
 from ..support.downtime import downtime_ms, kill_leader
-from ..support.measurements import LoadResult
 from ..support.systems.base import VALUE_BYTES, Load, System
 
 CLIENTS = (1, 2, 16, 64, 256, 1000)

@@ -27,6 +27,7 @@ MODULES = {
     "bootstrap": "bootstrap",
     "status": "cluster",
     "top": "top",
+    "bench": "bench",
     "doctor": "doctor",
     "logs": "cluster",
     "web": "web",

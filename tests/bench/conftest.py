@@ -6,16 +6,7 @@ import sys
 
 import pytest
 
-from kvorum import Cluster
-
 TIMEOUT_S = 120.0  # ten seconds are enough on an idle machine
-
-
-@pytest.fixture(scope="package")
-def cluster():
-    """A single-node cluster."""
-    with Cluster(nodes=1) as cluster:
-        yield cluster
 
 
 @pytest.fixture

@@ -2,9 +2,9 @@
 
 import pytest
 
-from kvorum.bench.support.measurements import LoadResult
 from kvorum.bench.versus.tables import HEADLINES, results_table, summary_table
 from kvorum.bench.versus.workloads import FRESH_ROWS, LOADS, QUICK, row_load
+from kvorum.loadgen.measurements import LoadResult
 
 pytestmark = pytest.mark.slow
 

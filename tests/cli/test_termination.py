@@ -137,7 +137,7 @@ def test_a_request_to_stop_counts_although_the_task_finishes_first():
 def test_no_command_chooses_its_own_termination_signals():
     """It would forget SIGHUP or `nohup`, which platforms/signals.py takes care of."""
     choice = re.compile(r"(signal\.signal\(|add_signal_handler\(|(in|=) \().*signal\.SIG(TERM|HUP)")
-    sources = files("cli", "actors", "gateways", "cluster", "torture")
+    sources = files("cli", "actors", "gateways", "cluster", "torture", "loadgen")
 
     assert [file for file in sources if choice.search(file.read_text())] == []
 

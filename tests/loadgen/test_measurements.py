@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from kvorum.bench.support.measurements import Measurement, merge, percentile_ms, summarize
+from kvorum.loadgen.measurements import Measurement, merge, percentile_ms, summarize
 
 pytestmark = pytest.mark.slow
 

@@ -26,7 +26,8 @@ MAY_IMPORT = {
     "gateways": PUBLIC | {"jobs", "messages", "kv", "net", "host"},
     "cluster": NODE | PUBLIC | {"jobs"},
     "torture": PUBLIC | {"jobs", "backup", "cluster", "host", "messages"},
-    "cli": NODE | PUBLIC | {"jobs", "backup", "gateways", "cluster", "torture"},
+    "loadgen": PUBLIC,
+    "cli": NODE | PUBLIC | {"jobs", "backup", "gateways", "cluster", "torture", "loadgen"},
     "sim": CORES | {"storage"},
 }
 """The other packages of Kvorum that each package may import."""

@@ -12,7 +12,7 @@ from typing import NamedTuple, Self
 
 from ....cluster.testing import reserve_ports
 from ....config import NodeAddress, local_nodes
-from ..measurements import LoadResult
+from ....loadgen.measurements import LoadResult
 from ..processes import (
     END_WITH_PARENT,
     ENVIRONMENT,

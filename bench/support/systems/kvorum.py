@@ -74,14 +74,17 @@ class Kvorum(System):
         ]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:  # noqa: ARG002
-        """Return the command line that runs the load generator, `bench.load`.
+        """Return the command line that runs the checkout's own load generator.
 
         `nodes_fail` is ignored, because Kvorum's clients always fail over to another node.
         """
         endpoints = (node.client for node in self.nodes)
         processes = max(1, min(load.clients // PROCESS_CLIENTS, load.conns, os.cpu_count() or 1))
-        command = [sys.executable, "-m", "kvorum.bench.load", "--processes", str(processes)]
-        return [*command, "--keep", *load.arguments(endpoints)]
+        program = [str(self._tree / "launcher.py"), "bench"]
+        if (self._tree / "bench" / "load.py").exists():  # a checkout from before `kvorum bench`
+            program = ["-m", "kvorum.bench.load"]
+        options = "--processes", str(processes), "--keep", *load.arguments(endpoints)
+        return [sys.executable, *program, *options]
 
     def leader(self) -> str:
         """Wait until the nodes agree on a leader, and return its name."""

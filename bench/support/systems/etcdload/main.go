@@ -1,4 +1,4 @@
-// Runs closed-loop clients against etcd, with the main flags and the result of bench/load.py.
+// Runs closed-loop clients against etcd, with the main flags and the result of `kvorum bench`.
 //
 // bench/support/systems/etcd.py builds it with the dependencies in tests/etcd/reference/go.mod.
 package main
@@ -49,7 +49,7 @@ type client struct {
 }
 
 func main() {
-	flag.Bool("json", true, "accepted because bench/load.py has it; the output is always JSON")
+	flag.Bool("json", true, "accepted because kvorum bench has it; the output is always JSON")
 	flag.Parse()
 	if (*total > 0) == (*seconds > 0) {
 		fail("specify exactly one of -total and -seconds")
