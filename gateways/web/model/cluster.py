@@ -162,6 +162,8 @@ class ClusterModel:
             self.names[node.id] = node.name
             state = self._states[node.id]
             if report := node.report:
+                if state.report and state.report.status.pid != report.status.pid:
+                    self.events.on_process_ended(node.name)
                 if report.counters:
                     self._on_health(node.name, state.health, report)
                     state.counters = report.counters

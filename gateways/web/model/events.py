@@ -75,8 +75,13 @@ class ClusterEvents:
             headline = f"{node} elected in term {term}"
             self._add(EventTime(at), node, "leader", headline, details, replay=True)
         elif led_term is not None:
-            details = f"term {term} has started" if term > led_term else "it lost its quorum"
+            # Within its term, it may have lost its quorum, been removed, or had a stalled disk.
+            details = f"term {term} has started" if term > led_term else ""
             self._add(EventTime(at), node, "follower", f"{node} stepped down", details)
+
+    def on_process_ended(self, node: str) -> None:
+        """Record that a node's process has ended. Restarting as a follower is not a step-down."""
+        self._leader_terms.pop(node, None)
 
     def on_started(self, at: float, node: str) -> None:
         """Add a "started" event for a node that is first seen at time `at`."""
@@ -96,7 +101,7 @@ class ClusterEvents:
             return
         if state != "up":
             if state in ("unreachable", "stopped", "killed"):
-                self._leader_terms.pop(node, None)  # restarting as a follower is not a step-down
+                self.on_process_ended(node)
             self._add(when, node, state, FAILURE_TEXTS[state].format(node))
         else:
             headline = RECOVERY_TEXTS.get(previous, "{} is back up").format(node)

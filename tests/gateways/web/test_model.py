@@ -214,6 +214,17 @@ def test_a_restarted_leader_is_not_reported_as_stepping_down(model):
     ]
 
 
+@pytest.mark.parametrize(("pid", "texts"), [(7, ["node2 stepped down"]), (8, [])])
+def test_no_reason_is_guessed_for_a_leader_that_follows_in_its_own_term(model, pid, texts):
+    """With another PID, it has restarted without being seen down."""
+    for at, role, process in (SECOND, LEADER, 7), (2 * SECOND, FOLLOWER, pid):
+        show(model, up(2, pid=process))
+        trace = ((at, ROLE_CHANGED, role, 1, 0, 2, 9, 9),)
+        model.on_raft_view(2, view(role, trace=trace, clock=at), at, at)
+
+    assert event_texts(model) == ["node2 elected in term 1", *texts]
+
+
 def test_a_snapshot_transfer_shows_its_progress_and_one_event(model):
     all_respond(model, SECOND)
     for sent in (100, 200):
