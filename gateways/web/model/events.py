@@ -16,7 +16,7 @@ FAILURE_TEXTS = {
 """Maps a failure state to the text of the event that is listed when a node enters that state."""
 
 RECOVERY_TEXTS = {"paused": "{} was resumed", "partitioned": "{} reconnected"}
-"""Maps a node's previous state to the event text for its recovery. The default is "is back up"."""
+"""Maps a node's previous state to the event text for its recovery, if it has its own."""
 
 MEMBER_TEXTS = {
     "voter": "{} became a voter",
@@ -53,6 +53,7 @@ class ClusterEvents:
         self.last_id = 0
         self._recent: deque[ClusterEvent] = deque(maxlen=EVENTS_MAX)
         self._states: dict[str, str] = {}
+        self._has_been_up: set[str] = set()
         self._conditions: dict[tuple[str, str], Any] = {}
         self._leader_terms: dict[str, int] = {}
 
@@ -87,6 +88,10 @@ class ClusterEvents:
         """Add a "started" event for a node that is first seen at time `at`."""
         self._add(EventTime(at), node, "started", f"{node} was started")
 
+    def on_new_address(self, node: str) -> None:
+        """Record that a name now stands for a moved or a new node, which has not been up yet."""
+        self._has_been_up.discard(node)
+
     def on_state(self, when: EventTime, node: str, state: str, behind: int) -> None:
         """Add an event if a node has gone down or come back since the last call.
 
@@ -96,6 +101,9 @@ class ClusterEvents:
         previous = self._states.get(node, "up" if when.is_reported else state)
         if state == "starting":
             return  # reported when the node is up
+        is_back = node in self._has_been_up
+        if state == "up" or (when.is_reported and node not in self._states):
+            self._has_been_up.add(node)
         self._states[node] = state
         if state == previous:
             return
@@ -104,7 +112,8 @@ class ClusterEvents:
                 self.on_process_ended(node)
             self._add(when, node, state, FAILURE_TEXTS[state].format(node))
         else:
-            headline = RECOVERY_TEXTS.get(previous, "{} is back up").format(node)
+            default = "{} is back up" if is_back else "{} is up"
+            headline = RECOVERY_TEXTS.get(previous, default).format(node)
             details = f"{behind:,} {'entry' if behind == 1 else 'entries'} behind" if behind else ""
             self._add(when, node, "recovered", headline, details)
 

@@ -197,6 +197,19 @@ def test_the_supervisor_explains_why_a_node_is_down(model, state, shown, texts):
     assert event_texts(model) == texts
 
 
+@pytest.mark.parametrize(
+    "address",
+    [NODES[3], NODES[2]._replace(host="127.0.0.2"), NODES[2]._replace(node_id=4)],
+    ids=["new", "moved", "added again"],
+)
+def test_a_member_is_not_back_up_where_it_has_never_been_up(model, address):
+    for third in up(3), NodeStatus(address), NodeStatus(address, up(address.node_id).report):
+        show(model, up(1), up(2), third)
+        model.next_frame(SECOND)
+
+    assert event_texts(model)[-1] == f"{address.name} is up"
+
+
 def test_a_restarted_leader_is_not_reported_as_stepping_down(model):
     leader_view = view(LEADER, trace=((SECOND, ROLE_CHANGED, LEADER, 1, 2, 2, 9, 9),), clock=SECOND)
     model.on_raft_view(2, leader_view, SECOND, SECOND)
