@@ -239,6 +239,7 @@ class ClusterModel:
             "node": self._served_by,
             "leader": leadership(filter(None, map(self._group_status, status.up))).leader,
             "quorum": status.quorum,
+            "keys": self._unsharded_keys(),
             "leader_problem": status.leader_problem and _problem_json(status.leader_problem),
             "problems": list(map(_problem_json, status.problems)),
             "nodes": [self._node_json(node, now) for node in shown],
@@ -304,6 +305,13 @@ class ClusterModel:
         leader = node_of(raft["leader"])
         status = report.status._replace(role=role, term=term, leader=leader)
         return status._replace(commit_index=raft["commit"], applied_index=raft["applied"])
+
+    def _unsharded_keys(self) -> int | None:
+        """Return the number of keys in the system region, or None if no running replica says."""
+        statuses = (node.report.status for node in self.status.nodes if node.report)
+        replicas = (status for status in statuses if status.role in ROLES)
+        latest = max(replicas, key=lambda status: status.applied_index, default=None)
+        return latest.keys if latest else None
 
     def _announce_members(self, now: int) -> None:
         kinds = {node: member.kind for node, member in self.status.listed.items()}

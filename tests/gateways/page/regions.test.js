@@ -8,6 +8,7 @@ import {
   criticalNodes,
   notes,
   peersOnly,
+  totalKeys,
   zoneOutage,
 } from "../../../gateways/web/page/model/regions.js";
 import { frame, leader, message, node } from "./frames.js";
@@ -104,4 +105,13 @@ test("a zone is down only if all of its nodes are", () => {
   assert.equal(outage("up", "unreachable", "starting", "killed"), "");
   assert.equal(outage("paused", "unreachable", "up", "up"), "Zone a is down.");
   assert.equal(outage("killed", "killed", "killed", "up"), "Zones a and b are down.");
+});
+
+test("the number of keys is shown only if all of its parts are known", () => {
+  const sharded = { ...FIVE, keys: 1, sharded: true };
+  const [sealed, low] = [region(1, { state: "sealed", keys: 9 }), region(2, { keys: 4 })];
+  assert.equal(totalKeys({ ...FIVE, keys: 0 }, null), 0);
+  assert.equal(totalKeys(sharded, null), null);
+  assert.equal(totalKeys(sharded, map(sealed, low, region(3, { keys: 5 }))), 10);
+  assert.equal(totalKeys(sharded, map(sealed, low, region(3, { keys: null }))), null);
 });

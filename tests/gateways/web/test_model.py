@@ -87,6 +87,18 @@ def test_a_frame_shows_reported_values_and_null_for_the_rest(model):
     assert third["member"] == "unknown"
 
 
+def test_the_number_of_keys_is_that_of_the_replica_that_has_applied_the_most(model):
+    def holding(number, **fields: object) -> NodeStatus:
+        report = up(number).report
+        assert report
+        return NodeStatus(NODES[number - 1], report._replace(status=report.status._replace(**fields)))
+
+    show(model, holding(1, keys=5, applied_index=8), holding(2, keys=4), down(3))
+    assert model.next_frame(SECOND)["keys"] == 4
+    show(model, holding(1, role="damaged"), down(2), down(3))
+    assert model.next_frame(SECOND)["keys"] is None
+
+
 def test_zones_are_still_shown_when_no_node_responds(model):
     show(model, up(1), up(2), up(3), **VOTERS)
     listed = dict(model.status.listed)

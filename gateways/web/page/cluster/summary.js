@@ -3,7 +3,7 @@
 import { byId, el, setText } from "../dom.js";
 import { total } from "../model/history.js";
 import { count, pluralize } from "../model/format.js";
-import { NO_LEADER, SHORT, countProblem, servingRegions } from "../model/regions.js";
+import { NO_LEADER, SHORT, countProblem, servingRegions, totalKeys } from "../model/regions.js";
 
 const SIGNS = {
   starting: [],
@@ -40,7 +40,7 @@ function adviceLine(text) {
 }
 
 /** Show the current metrics. `open` is called with "top", "leases" or "watches". */
-export function showMetrics(frame, keys, map, warning, open) {
+export function showMetrics(frame, map, warning, open) {
   const line = byId("figures");
   if (!line.querySelector(".rates")) line.replaceChildren(...createMetrics(open));
   const sum = (field) => total(frame.nodes, field);
@@ -51,8 +51,7 @@ export function showMetrics(frame, keys, map, warning, open) {
   const [writes, reads] = [sum("writes_per_s"), sum("reads_per_s")];
   setText(rates.children[0], count(writes));
   setText(rates.children[1], count(reads));
-  const sharded = servingRegions(map).reduce((sum, region) => sum + region.keys, 0);
-  showKeys(keyCount, keys && { count: keys.count + sharded });
+  showKeys(keyCount, totalKeys(frame, map));
   showRegions(regions, map);
   setText(top, "Top clients");
   setText(leases, pluralize(max("leases"), "lease"));
@@ -71,9 +70,9 @@ function showRegions(link, map) {
 }
 
 function showKeys(keyCount, keys) {
-  keyCount.hidden = !keys;
-  if (!keys) return;
-  if (keys.count) setText(keyCount, pluralize(keys.count, "key"));
+  keyCount.hidden = keys === null;
+  if (keys === null) return;
+  if (keys) setText(keyCount, pluralize(keys, "key"));
   else if (!keyCount.querySelector("code")) {
     keyCount.replaceChildren("No keys yet. Try: ", el("code", {}, "clerk put greeting hello"));
   }

@@ -27,7 +27,6 @@ const WAITING_MS = 2000;
 const REPLAY_FRAGMENT = "#replay"; // URL fragment that replays the current election
 const FRESH_MS = 10_000;
 const POLLED_MS = 600; // by then, the nodes and the supervisor have reported on an election
-const COUNT_MS = 30_000;
 const GAP_MS = 3000; // after a gap this long between frames, reload the history
 
 export class ClusterView {
@@ -46,8 +45,6 @@ export class ClusterView {
   #stream = null;
   #lastFrameAt = performance.now();
   #silences = []; // {at, allowed} for each recent long one
-  #keys = null; // {revision, count}, or null if unknown
-  #countedAt = 0;
   #firstAt = 0; // time of the first frame, which may arrive before all nodes have responded
   #historyRequests = 0; // the history is requested on connecting, and again once rates are known
   #hasHistory = false;
@@ -136,7 +133,6 @@ export class ClusterView {
     this.#selection?.connect();
     this.#lastFrameAt = performance.now();
     this.#stream = subscribe("live", {}, (frame) => this.#onFrame(frame));
-    this.#countKeys();
   }
 
   #resetHistory(now) {
@@ -156,15 +152,6 @@ export class ClusterView {
     const { rows } = await getJson("history").catch(() => ({ rows: [] }));
     this.#history.load(rows);
     this.#hasHistory = isLast;
-  }
-
-  /** Counting keys is expensive for the node, so it is done rarely. */
-  async #countKeys() {
-    this.#countedAt = this.#live.buffer.latest?.now ?? 0;
-    this.#keys = await getJson("keys", { limit: 0 }).catch((error) => {
-      if (error.isDenied) this.#countedAt = Infinity; // each attempt would be in the audit log
-      return null;
-    });
   }
 
   #onFrame(rawFrame) {
@@ -193,9 +180,8 @@ export class ClusterView {
     if (frame.now < this.#metricsAt + METRICS_MS) return;
     this.#metricsAt = frame.now;
     setText(byId("source"), `served by ${frame.node}`);
-    if (frame.now > this.#countedAt + COUNT_MS) this.#countKeys();
     if (this.#selection) setText(byId("figures"), status.warning);
-    else showMetrics(frame, this.#keys, this.#map, status.warning, (name) => this.#open(name));
+    else showMetrics(frame, this.#map, status.warning, (name) => this.#open(name));
     this.#details.update(this.#group.live.buffer.latest ?? frame);
   }
 

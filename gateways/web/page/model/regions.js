@@ -13,6 +13,18 @@ export const servingRegions = (map) => (map?.items ?? []).filter(isServing);
 export const countProblem = (map, problem) =>
   servingRegions(map).filter((region) => region.problem === problem).length;
 
+/** The number of keys in all spaces, or null if a part of it is unknown. */
+export function totalKeys(frame, map) {
+  if (frame.sharded && !map) return null;
+  return knownSum([frame, ...servingRegions(map)], "keys");
+}
+
+/** The sum of a field, or null if it is unknown for any of the items. */
+export const knownSum = (items, field) =>
+  items.some((item) => item[field] == null)
+    ? null
+    : items.reduce((sum, item) => sum + item[field], 0);
+
 /** How many more of a region's voters can fail before it loses its quorum. */
 export const spareVoters = ({ peers, quorum }) =>
   peers.filter((peer) => peer.votes).length - quorum;
