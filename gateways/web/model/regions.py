@@ -167,6 +167,8 @@ class RegionMap:
             }
             for peer in region.peers
         ]
+        # The catalog lists the children of a split as active before their first reports arrive.
+        has_data = any(peer.applied_index for peer in region.peers)
         return {
             "id": region.id,
             "space": region.space,
@@ -178,8 +180,8 @@ class RegionMap:
             "term": max((peer.term for peer in region.peers), default=0),
             "peers": peers,
             "quorum": quorum(peer for peer in region.peers if peer not in starting),
-            "size": region.size,
-            "keys": region.keys,
+            "size": region.size if has_data else None,
+            "keys": region.keys if has_data else None,
             "load": region.load,
             "hot": region.is_hot,
             "indivisible": region.is_indivisible,

@@ -102,6 +102,16 @@ def test_the_steps_of_a_split_are_listed():
     ]
 
 
+def test_the_keys_of_a_region_are_unknown_until_a_replica_with_data_has_reported():
+    regions = new_map(record(2), record(3), record(4))
+    with_data = report(2, 1)._replace(applied_index=1, keys=5, size=50)
+    regions.on_reports(1, [with_data, report(3, 1)])
+
+    items = regions.update(NODES, 4, 0)["items"]
+
+    assert [(each["keys"], each["size"]) for each in items] == [(5, 50), (None, None), (None, None)]
+
+
 def test_the_steps_of_a_merge_are_listed():
     regions = new_map(record(1))
     merging = record(1, state=RegionState.SPLITTING, children=(3,))._replace(merge_lag=Lag())

@@ -104,7 +104,7 @@ export function nodeTotals(regions, name) {
   return {
     peers: held.length,
     leaders: held.filter((region) => region.leader === name).length,
-    size: held.reduce((sum, region) => sum + region.size, 0),
+    size: knownSum(held, "size"),
   };
 }
 

@@ -96,8 +96,8 @@ function regionFields(region) {
   return [
     region.space && ["Range", region.id, () => describeRange(region)],
     ["Status", status || notes(region).join("; ") || "active"],
-    ["Keys", count(region.keys)],
-    ["Size", bytes(region.size)],
+    ["Keys", region.keys === null ? "unknown" : count(region.keys)],
+    ["Size", region.size === null ? "unknown" : bytes(region.size)],
     ["Load", `${count(region.load)} ops/s`],
     region.parents.length && ["Parents", region.parents, () => region.parents.map(link)],
     region.children.length && ["Children", region.children, () => region.children.map(link)],

@@ -9,6 +9,7 @@ import {
   bySpace,
   isDown,
   isServing,
+  knownSum,
   nodeTotals,
   notes,
   peerOn,
@@ -116,12 +117,11 @@ class SpaceMap {
   draw(regions, nodes, isShown) {
     const names = nodes.map((node) => node.name);
     const serving = regions.filter(isServing);
-    const sum = (field) => serving.reduce((total, region) => total + region[field], 0);
+    const [keys, size, load] = ["keys", "size", "load"].map((field) => knownSum(serving, field));
     const figures = [
       pluralize(serving.length, "region"),
-      pluralize(sum("keys"), "key"),
-      bytes(sum("size")),
-      `${count(sum("load"))} ops/s`,
+      ...(keys === null ? [] : [pluralize(keys, "key"), bytes(size)]),
+      `${count(load)} ops/s`,
     ];
     setText(this.#totals, figures.join(", "));
     const stores = nodes.map(({ name, zone, state }) => ({
@@ -189,7 +189,7 @@ class RegionRow {
       element.classList.toggle("pending", !isServing(region));
       element.classList.toggle("changing", activity(region) !== "");
     }
-    const hasData = isServing(region) && region.term > 0;
+    const hasData = isServing(region) && region.size !== null;
     setGauge(this.#size, hasData ? bytes(region.size) : "", region.size / scale.size);
     setGauge(this.#load, hasData ? count(region.load) : "", region.load / scale.load);
   }
@@ -252,7 +252,8 @@ function headings(names, hasRanges) {
 
 function lane({ name, zone, state, peers, leaders, size }) {
   const hasFailed = isDown({ state });
-  const held = peers ? `leads ${leaders} of ${peers}, ${bytes(size)}` : "no replicas";
+  const stored = size === null ? "" : `, ${bytes(size)}`;
+  const held = peers ? `leads ${leaders} of ${peers}${stored}` : "no replicas";
   const totals = hasFailed ? state : held;
   const label = zone ? el("small", { className: "zone", title: `Zone ${zone}` }, zone) : "";
   return el("div", { className: hasFailed ? "danger" : "" }, name, label, el("span", {}, totals));
