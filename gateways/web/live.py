@@ -178,6 +178,7 @@ class LiveCluster:
 
     def _start(self) -> None:
         self._model.resume(_now_us())
+        self._processes = {}
         self._clerk = AsyncClerk(self._target)
         self._monitor = ClusterMonitor(
             self._model.status.name,
@@ -270,9 +271,14 @@ class LiveCluster:
 
     async def _update_map(self) -> None:
         model, regions, updated = self._model, self._regions, None
+        if model.is_waiting(_now_us()):
+            return
         version = model.catalog_version()
         if version is not None:
             self._ask_each(self._poll_peers)
+            if not self._map:  # without the first reports, every replica would be shown as down
+                polls = (self._requests[self._poll_peers, node] for node in model.status.up)
+                await asyncio.gather(*polls)
             now = model.unix_ms(_now_us())
             if regions.needs_catalog(version, now):
                 try:
@@ -302,7 +308,7 @@ class LiveCluster:
 
     def _broadcast(self) -> None:
         frame = self._model.next_frame(_now_us()) | {"cluster": self._cluster_info}
-        if self._map is not None:
+        if self._map is not None or self._model.status.has_regions:
             frame["sharded"] = True
         events = self._model.events
         encoded: dict[tuple[int, bool], bytes] = {}  # viewers with the same needs share one

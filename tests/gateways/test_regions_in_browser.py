@@ -23,6 +23,11 @@ pytestmark = [pytest.mark.slow, needs_chromium]
 NODES = (1, 2, 3, 4)
 HOSTILE = "m<img src=x>/"
 TIMEOUT_S = 60
+RECORD_TEXTS = """
+window.texts = new Set();
+new MutationObserver(() => texts.add(document.documentElement.textContent))
+  .observe(document, { subtree: true, childList: true, characterData: true });
+"""
 
 
 @pytest.fixture(scope="module")
@@ -84,6 +89,20 @@ def region_row(page, region):
 
 def nodes_of(region):
     return [peer.node for peer in region.peers]
+
+
+@pytest.mark.usefixtures("clerk")
+def test_a_reloaded_page_shows_nothing_from_before_the_nodes_have_responded(page):
+    expect(page.locator("#status")).to_contain_text("Healthy.")
+    page.add_init_script(RECORD_TEXTS)
+    url = page.url
+    page.goto("about:blank")  # the node stops polling
+    page.goto(url)
+    expect(page.locator(".mark.leader[role=img]")).to_have_count(2)
+    expect(page.locator("#figures")).to_contain_text("2 keys")
+
+    shown = page.evaluate("[...texts].join()")
+    assert not re.findall("No quorum|is starting|no sharded space|No keys yet|electing", shown)
 
 
 def test_a_region_can_be_selected_and_left(clerk, page):

@@ -29,6 +29,9 @@ from .replay.steps import election_steps, write_steps
 FIRST_RESPONSE_US = 500_000
 """How long after polling resumes a silent node is shown as starting, and not as unreachable."""
 
+SLOW_RESPONSE_US = 2_000_000
+"""How long after polling resumes the page waits for a node that has accepted the connection."""
+
 SETTLE_US = 1_000_000
 """How long events are delayed after polling resumes.
 
@@ -116,6 +119,8 @@ class _Polling:
     paused_at: int | None = None  # None if the page has been opened only once
     resumed_at: int = 0
     is_settling: bool = False
+    waits_until: int = 0  # for the first response of each node
+    asked_at: dict[int, int] = field(default_factory=dict)  # later for a newly discovered node
 
 
 class ClusterModel:
@@ -151,6 +156,11 @@ class ClusterModel:
         """Record that polling has resumed. Nodes get time to respond before they count as down."""
         paused_at = self._polling.last_frame_at
         self._polling = _Polling(paused_at, paused_at, now, is_settling=paused_at is not None)
+        self._polling.waits_until = now + SLOW_RESPONSE_US
+
+    def is_waiting(self, now: int) -> bool:
+        """Return whether polling has just resumed, and the state of some node is still unknown."""
+        return now < self._polling.waits_until
 
     def on_status(self, status: ClusterStatus) -> None:
         """Record the cluster's status, but keep the previous member list if that one is newer."""
@@ -230,13 +240,17 @@ class ClusterModel:
             self._record_failures(node, now)
         # A removed node is hidden once it stops, so that the page does not show it as failed.
         shown = [node for node in status.nodes if node.is_up or status.kind(node.id) != "removed"]
-        if not polling.is_settling or now - polling.resumed_at >= SETTLE_US:
+        if self.is_waiting(now) and not self._expects_responses(shown, now):
+            polling.waits_until = now
+        is_settled = not polling.is_settling or now - polling.resumed_at >= SETTLE_US
+        if is_settled and not self.is_waiting(now):
             self._announce_members(now)
             self._announce_states(shown, now)
             polling.is_settling, polling.last_frame_at = False, now
         return {
             "now": self.unix_ms(now),
             "node": self._served_by,
+            "waiting": self.is_waiting(now),
             "leader": leadership(filter(None, map(self._group_status, status.up))).leader,
             "quorum": status.quorum,
             "keys": self._unsharded_keys(),
@@ -277,6 +291,16 @@ class ClusterModel:
         if not node.report:
             since = max(self._states[node.id].viewed_at, self._polling.resumed_at)
             recording.on_unreachable(since, now)
+
+    def _expects_responses(self, nodes: list[NodeStatus], now: int) -> bool:
+        asked_at = self._polling.asked_at
+        for node in nodes:
+            asked_at.setdefault(node.id, now)
+        return any(
+            node.is_silent or now - asked_at[node.id] < FIRST_RESPONSE_US
+            for node in nodes
+            if not node.report and node.state in {None, ChildState.RUNNING}
+        )
 
     def _on_health(self, name: str, before: NodeHealth, report: NodeReport) -> None:
         now = round(report.received_at * 1e6)
@@ -347,7 +371,7 @@ class ClusterModel:
         polling, at = self._polling, self.unix_ms(now)
         if polling.is_settling and polling.paused_at is not None:
             since = self.unix_ms(polling.paused_at - FIRST_RESPONSE_US)
-        elif polling.paused_at is None and now - polling.resumed_at < SETTLE_US:
+        elif polling.paused_at is None and now - polling.waits_until < SETTLE_US:
             since = at - RECENT_START_MS
         else:
             return EventTime(at)

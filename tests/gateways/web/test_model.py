@@ -5,7 +5,7 @@ import pytest
 from kvorum.actors.clerk.poller import NO_RATES, NodeReport, Rates
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
 from kvorum.config import load, local_nodes
-from kvorum.gateways.web.model.cluster import FIRST_RESPONSE_US, ClusterModel
+from kvorum.gateways.web.model.cluster import FIRST_RESPONSE_US, SLOW_RESPONSE_US, ClusterModel
 from kvorum.messages.client import (
     RECEIVED,
     ROLE_CHANGED,
@@ -190,6 +190,31 @@ def test_a_silent_node_becomes_unreachable_and_recovers(model):
     model.next_frame(late)
 
     assert event_texts(model) == ["node3 is unreachable", "node3 is back up; 5 entries behind"]
+
+
+@pytest.mark.parametrize(
+    ("third", "wait_us"),
+    [
+        (up(3), 100_000),
+        (supervised(down(3), "killed"), 100_000),
+        (down(3), FIRST_RESPONSE_US),
+        (down(4), 100_000 + FIRST_RESPONSE_US),
+        (NodeStatus(NODES[2], is_silent=True), SLOW_RESPONSE_US),
+    ],
+    ids=["up", "killed", "unreachable", "just discovered", "slow"],
+)
+def test_a_reopened_page_waits_only_until_the_state_of_each_node_is_known(model, third, wait_us):
+    all_respond(model, 0)
+    model.next_frame(0)
+    model.resume(SECOND)
+    show(model, down(1), down(2), down(3))
+    assert model.next_frame(SECOND)["waiting"]
+    show(model, up(1), up(2), third)
+
+    times = range(100_000, 5 * SECOND, 100_000)
+    assert next(at for at in times if not model.next_frame(SECOND + at)["waiting"]) == wait_us
+    show(model, down(1), down(2), down(3))
+    assert not model.next_frame(SECOND + wait_us + 1)["waiting"]
 
 
 @pytest.mark.parametrize(

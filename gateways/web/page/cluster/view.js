@@ -45,7 +45,7 @@ export class ClusterView {
   #stream = null;
   #lastFrameAt = performance.now();
   #silences = []; // {at, allowed} for each recent long one
-  #firstAt = 0; // time of the first frame, which may arrive before all nodes have responded
+  #firstAt = 0; // time of the first frame, which may arrive before the members are known
   #historyRequests = 0; // the history is requested on connecting, and again once rates are known
   #hasHistory = false;
   #leaderSeenAt = 0; // server time
@@ -162,18 +162,18 @@ export class ClusterView {
     if (silence <= SLOW_MS_MAX && SLOW_FACTOR * silence > SILENCE_MS)
       this.#silences.push({ at, allowed: SLOW_FACTOR * silence });
     this.#lastFrameAt = at;
+    this.#events.add(frame.events);
+    if (frame.waiting) return; // nodes that have yet to respond would be shown as down
     if (frame.now > (this.#live.buffer.latest?.now ?? 0) + GAP_MS) this.#resetHistory(frame.now);
     byId("picture").classList.remove("stale");
     this.#live.add(frame, this.#lastFrameAt);
-    this.#events.add(frame.events);
     this.#updateRegions(frame);
     this.#replayAfterRedirect(frame.now);
     if (findLeader(frame)) this.#leaderSeenAt = frame.now;
-    const unseen = frame.nodes.filter((node) => node.last_seen_ms === null).length;
-    const isIncomplete = unseen || frame.nodes.some((node) => node.member === "unknown");
+    const isIncomplete = frame.nodes.some((node) => node.member === "unknown");
     if (isIncomplete && frame.now < this.#firstAt + WAITING_MS) return;
     this.#updateHistory(frame);
-    if (this.#replay || unseen === frame.nodes.length) return;
+    if (this.#replay || frame.nodes.every((node) => node.last_seen_ms === null)) return;
     const status =
       this.#selection?.status ?? summary(frame, frame.now - this.#leaderSeenAt, this.#map);
     showStatus(status);
@@ -191,7 +191,8 @@ export class ClusterView {
     this.#map = frame.sharded ? (frame.regions ?? before) : null;
     this.#critical = criticalNodes(frame, this.#map);
     if (this.#map === before && frame.now < this.#metricsAt + METRICS_MS) return;
-    this.#selection?.update(this.#map ?? (frame.sharded ? null : { items: [] }));
+    if (frame.sharded && !this.#map) return; // the first map is on its way
+    this.#selection?.update(this.#map ?? { items: [] });
     this.#onMap(this.#map, frame.nodes);
   }
 

@@ -79,6 +79,7 @@ export class Selection {
   #onFrame(rawFrame) {
     const frame = peersOnly(normalizeFrame(rawFrame), this.#region);
     this.events.add(frame.events);
+    if (frame.waiting) return;
     if (this.#firstAt === null) this.#firstAt = this.#leaderSeenAt = frame.now;
     if (findLeader(frame)) this.#leaderSeenAt = frame.now;
     const isIncomplete = frame.nodes.some((node) => !node.log);
