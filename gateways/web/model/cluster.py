@@ -168,10 +168,10 @@ class ClusterModel:
         if status.listed_index < last.listed_index:
             status = status._replace(listed=last.listed, listed_index=last.listed_index)
         self.status = status
-        known = {(node.id, node.endpoint) for node in last.nodes}
+        known = {(node.id, node.endpoint) for node in last.nodes if last.kind(node.id) != "removed"}
         for node in status.nodes:
             if (node.id, node.endpoint) not in known:
-                self.events.on_new_address(node.name)
+                self.events.forget_state(node.name)
             self.names[node.id] = node.name
             state = self._states[node.id]
             if report := node.report:

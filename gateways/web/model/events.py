@@ -88,8 +88,9 @@ class ClusterEvents:
         """Add a "started" event for a node that is first seen at time `at`."""
         self._add(EventTime(at), node, "started", f"{node} was started")
 
-    def on_new_address(self, node: str) -> None:
-        """Record that a name now stands for a moved or a new node, which has not been up yet."""
+    def forget_state(self, node: str) -> None:
+        """Treat a node as never seen, because it has moved or is not the member that it was."""
+        self._states.pop(node, None)
         self._has_been_up.discard(node)
 
     def on_state(self, when: EventTime, node: str, state: str, behind: int) -> None:

@@ -91,7 +91,9 @@ def test_the_number_of_keys_is_that_of_the_replica_that_has_applied_the_most(mod
     def holding(number, **fields: object) -> NodeStatus:
         report = up(number).report
         assert report
-        return NodeStatus(NODES[number - 1], report._replace(status=report.status._replace(**fields)))
+        return NodeStatus(
+            NODES[number - 1], report._replace(status=report.status._replace(**fields))
+        )
 
     show(model, holding(1, keys=5, applied_index=8), holding(2, keys=4), down(3))
     assert model.next_frame(SECOND)["keys"] == 4
@@ -235,16 +237,19 @@ def test_the_supervisor_explains_why_a_node_is_down(model, state, shown, texts):
 
 
 @pytest.mark.parametrize(
-    "address",
-    [NODES[3], NODES[2]._replace(host="127.0.0.2"), NODES[2]._replace(node_id=4)],
+    ("kind", "address"),
+    [("voter", NODES[3]), ("voter", NODES[2]._replace(host="127.0.0.2")), ("removed", NODES[2])],
     ids=["new", "moved", "added again"],
 )
-def test_a_member_is_not_back_up_where_it_has_never_been_up(model, address):
-    for third in up(3), NodeStatus(address), NodeStatus(address, up(address.node_id).report):
-        show(model, up(1), up(2), third)
+def test_a_member_is_not_back_up_when_it_first_responds(model, kind, address):
+    show(model, up(1), up(2), up(3), **VOTERS | {"node3": kind})
+    model.next_frame(SECOND)
+    for report in None, up(address.node_id).report:
+        show(model, up(1), up(2), NodeStatus(address, report), **VOTERS | {address.name: "voter"})
         model.next_frame(SECOND)
 
-    assert event_texts(model)[-1] == f"{address.name} is up"
+    texts = [text for text in event_texts(model) if "voter" not in text]
+    assert texts == [f"{address.name} is up"]
 
 
 def test_a_restarted_leader_is_not_reported_as_stepping_down(model):
