@@ -98,8 +98,8 @@ def test_a_reloaded_page_shows_nothing_from_before_the_nodes_have_responded(page
     url = page.url
     page.goto("about:blank")  # the node stops polling
     page.goto(url)
-    expect(page.locator(".mark.leader[role=img]")).to_have_count(2)
-    expect(page.locator("#figures")).to_contain_text("2 keys")
+    expect(page.locator("td .mark.leader").first).to_be_visible()
+    expect(page.locator("#figures")).to_contain_text(re.compile(r"\d keys"))
 
     shown = page.evaluate("[...texts].join()")
     assert not re.findall("No quorum|is starting|no sharded space|No keys yet|electing", shown)

@@ -88,16 +88,16 @@ def test_a_frame_shows_reported_values_and_null_for_the_rest(model):
 
 
 def test_the_number_of_keys_is_that_of_the_replica_that_has_applied_the_most(model):
-    def holding(number, **fields: object) -> NodeStatus:
-        report = up(number).report
+    def holding(number, keys, applied=9, role="follower") -> NodeStatus:
+        report = up(number, applied=applied).report
         assert report
         return NodeStatus(
-            NODES[number - 1], report._replace(status=report.status._replace(**fields))
+            NODES[number - 1], report._replace(status=report.status._replace(keys=keys, role=role))
         )
 
-    show(model, holding(1, keys=5, applied_index=8), holding(2, keys=4), down(3))
+    show(model, holding(1, keys=5, applied=8), holding(2, keys=4), down(3))
     assert model.next_frame(SECOND)["keys"] == 4
-    show(model, holding(1, role="damaged"), down(2), down(3))
+    show(model, holding(1, keys=0, role="damaged"), down(2), down(3))
     assert model.next_frame(SECOND)["keys"] is None
 
 
