@@ -97,7 +97,7 @@ export class Logs {
     if (!view.layout.isPhone) drawIndexMarks(context, view, row.log, y, motion, elapsed);
     if (row.conflict && cells.length)
       drawNote(context, view, cells, y, "uncommitted, will be overwritten");
-    else if (!cells.length && row.log.last)
+    else if (row.log.last && cellCount(row.log.last, view.size) <= Math.floor(view.from))
       drawNote(context, view, cells, y, "far behind the leader");
   }
 }
