@@ -89,7 +89,7 @@ class Group(click.Group):
         *args: Any,  # noqa: ANN401 - passed on to click
         lazy_commands: Mapping[str, str] | None = None,
         aliases: Mapping[str, str] | None = None,
-        suggestions: Mapping[str, str] | None = None,
+        suggestions: Mapping[str, Sequence[str]] | None = None,
         **kwargs: Any,  # noqa: ANN401
     ) -> None:
         """Create a group.
@@ -131,18 +131,21 @@ class Group(click.Group):
         """Resolve a command. For an unknown name, suggest a nested or similar command."""
         name = args[0]
         if not ctx.resilient_parsing and self.get_command(ctx, name) is None:
-            if suggestion := self._suggestions.get(name):
-                ctx.fail(f"No such command '{name}'. Did you mean '{suggestion}'?")
-            groups = {other: self.get_command(ctx, other) for other in self.list_commands(ctx)}
-            matches = [
-                f"'{ctx.command_path} {other} {name}'"
-                for other, group in groups.items()
-                if isinstance(group, click.Group) and name in group.commands
-            ]
-            similar = difflib.get_close_matches(name, groups, n=1)
-            if matches := matches or [f"'{ctx.command_path} {other}'" for other in similar]:
-                ctx.fail(f"No such command '{name}'. Did you mean {' or '.join(matches)}?")
+            suggestions = self._suggestions.get(name) or self._nested_or_similar(ctx, name)
+            if suggestions:
+                choices = " or ".join(f"'{suggestion}'" for suggestion in suggestions)
+                ctx.fail(f"No such command '{name}'. Did you mean {choices}?")
         return super().resolve_command(ctx, args)
+
+    def _nested_or_similar(self, ctx: click.Context, name: str) -> list[str]:
+        groups = {other: self.get_command(ctx, other) for other in self.list_commands(ctx)}
+        nested = [
+            f"{ctx.command_path} {other} {name}"
+            for other, group in groups.items()
+            if isinstance(group, click.Group) and name in group.commands
+        ]
+        similar = difflib.get_close_matches(name, groups, n=1)
+        return nested or [f"{ctx.command_path} {other}" for other in similar]
 
 
 def combine[F: Callable[..., Any]](*decorators: Callable[[Any], Any]) -> Callable[[F], F]:

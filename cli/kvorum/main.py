@@ -51,6 +51,11 @@ MODULES = {
     "kvorum",
     cls=Group,
     lazy_commands={name: f"{__package__}.{module}.{name}" for name, module in MODULES.items()},
+    suggestions={
+        "start": ["kvorum up", "kvorum node start"],
+        "stop": ["kvorum down", "kvorum node stop"],
+        **{name: [f"clerk {name}"] for name in ("get", "put", "del")},
+    },
     context_settings=CONTEXT_SETTINGS,
     epilog="Run `kvorum COMMAND --help` for options, examples and exit codes.",
 )

@@ -46,6 +46,21 @@ def test_unknown_command_gets_a_suggestion(capsys):
     assert "Did you mean 'kvorum member'?" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(
+    ("guess", "suggestion"),
+    [
+        ("start", "'kvorum up' or 'kvorum node start'"),
+        ("stop", "'kvorum down' or 'kvorum node stop'"),
+        ("get greeting", "'clerk get'"),
+        ("put greeting hello", "'clerk put'"),
+        ("del greeting", "'clerk del'"),
+    ],
+)
+def test_a_newcomers_guess_gets_a_suggestion(guess, suggestion, capsys):
+    assert main(guess.split()) == 2
+    assert f"Did you mean {suggestion}?" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion_script_is_available(shell, capsys):
     assert main(["completion", shell]) == 0
