@@ -241,10 +241,12 @@ class Evidence:
         times = (each.at for each in records if each.kind == RECEIVED and each.peer == node)
         return max(times, default=0)
 
+    def clock_error(self, *nodes: int) -> int:
+        """Return by how much the clocks of these nodes may disagree."""
+        return sum(self._recordings[node].clock_error for node in nodes if node in self._recordings)
+
     def _nearest_counterpart(self, record: Record) -> Record | None:
-        if record.peer not in self._recordings:
-            return None
-        error = sum(self._recordings[node].clock_error for node in (record.node, record.peer))
+        error = self.clock_error(record.node, record.peer)
         if record.kind == SENT:
             kind, start, end = RECEIVED, record.at - error, record.at + TRANSIT_MAX_US
         else:

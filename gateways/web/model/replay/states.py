@@ -86,7 +86,7 @@ class _Replay:
             state = self._reported(record, time)
 
         unreported = self._last_unreported(node, number)
-        if unreported and (record is None or _supersedes(unreported, record)):
+        if unreported and (record is None or self._supersedes(unreported, record)):
             # An acknowledgement proves that the log is no longer the reported one.
             is_log_outdated = unreported.record.rpc.name == "AppendEntries"
             state = _only(state, () if is_log_outdated else ("log",)) | self._implied_by(unreported)
@@ -132,6 +132,12 @@ class _Replay:
         unreported = [each for each in so_far if each.source == node and each.sent is None]
         return unreported[-1] if unreported else None
 
+    def _supersedes(self, message: Message, record: Record) -> bool:
+        """Return whether a message may be more recent news about its sender than its own record."""
+        received = message.record
+        error = self._evidence.clock_error(message.source, message.target)
+        return record.at < received.at + error and record.state.term <= received.fields["term"]
+
     def _implied_by(self, message: Message) -> State:
         """Return what a message proves about its sender at the time of sending."""
         record = message.record
@@ -173,8 +179,3 @@ class _Replay:
 
 def _only(state: State, keys: tuple[str, ...]) -> State:
     return {key: state[key] for key in keys if key in state}
-
-
-def _supersedes(message: Message, record: Record) -> bool:
-    """Return whether a message tells more recent news about its sender than that node's record."""
-    return record.at < message.record.at and record.state.term <= message.record.fields["term"]
