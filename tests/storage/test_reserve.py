@@ -5,7 +5,6 @@ import os
 import pytest
 
 from kvorum.storage import reserve as reserve_module
-from kvorum.storage.lmdb_env import free_bytes
 from kvorum.storage.log import LogStore
 from kvorum.storage.reserve import Reserve
 from tests.storage.fakes import HARD_STATE, NO_RESERVE, commands
@@ -130,15 +129,20 @@ def test_the_log_keeps_accepting_writes_if_others_take_what_the_states_got(direc
     assert reserve.has_space_for_deletions(unused=SIZE // 2)
 
 
+def allocated_blocks(directory) -> int:
+    """Unlike the disk's free space, this does not depend on other programs."""
+    return sum(file.stat().st_blocks for file in directory.iterdir())
+
+
 def test_the_reserve_file_is_reused_after_a_restart(directory):
     Reserve(directory / "reserve", SIZE).refill()
-    before = free_bytes(directory)
+    before = allocated_blocks(directory)
 
     restarted = Reserve(directory / "reserve", SIZE)
     restarted.refill()
 
+    assert allocated_blocks(directory) == before
     assert restarted.release()
-    assert free_bytes(directory) >= before - SIZE
 
 
 def test_a_failed_allocation_is_ignored(directory, monkeypatch):
