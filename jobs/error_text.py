@@ -20,6 +20,7 @@ _CHAIN_LINK = re.compile(
     re.MULTILINE,
 )
 _GROUP_MARGIN = re.compile(r"^(?:  |\A)\| ", re.MULTILINE)  # not that of the group's members
+_GROUP_BORDER = re.compile(r"\+-[- .]*")
 _HEADER = re.compile(r'Traceback \(most |Stack \(most |\s*\+ Exception Group |File ".*", line \d')
 _FRAME = re.compile(r'^  File ".*", line \d', re.MULTILINE)
 _UNINDENTED = re.compile(r"^\S.*", re.MULTILINE)
@@ -59,7 +60,13 @@ def error_headline(error: str) -> str:
         line = _next_unindented(tail)
         line = line if _EXCEPTION.match(line) else ""
     lines = line.strip().splitlines()
-    return lines[0] if lines else error and "(the exception is not in the stored text)"
+    if not lines or _GROUP_BORDER.fullmatch(lines[0]):  # a full store keeps only the last line
+        return error and "(the exception is not in the stored text)"
+    headline = lines[0].rstrip()
+    if headline.endswith(":"):  # the message starts on a later line
+        _, _, message = error.rpartition(headline)
+        return " ".join([headline, *message.strip().splitlines()[:1]])
+    return headline
 
 
 def _next_unindented(text: str) -> str:

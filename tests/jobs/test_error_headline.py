@@ -53,6 +53,8 @@ def bad(rest="", **options: object):
         (ExceptionGroup("unraised", [bad()]), "ExceptionGroup: unraised (1 sub-exception)"),
         (raised(SyntaxError("oops", ("a.py", 1, 3, "1 +* 2"))), "SyntaxError: oops"),
         ("no such user\nsee the log", "no such user"),
+        (raised(RuntimeError("\n  no such table\n")), "RuntimeError: no such table"),
+        ("    +" + "-" * 36, "(the exception is not in the stored text)"),
         ("", ""),
     ],
 )
