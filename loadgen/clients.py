@@ -18,11 +18,11 @@ from ..client import (
     NoSuchSpace,
     PermissionDenied,
     Target,
-    TooLarge,
     op,
 )
 from .measurements import Measurement, Recorder
 from .plan import WATCH_OPS, Hooks, Plan
+from .tasks import all_of
 from .watches import WatchRounds
 
 PROGRESS_S = 0.25
@@ -31,8 +31,11 @@ MINUTE_S = 60.0
 LEASE_S = 3_600.0
 """The TTL of the lease that each connection holds for `--op keepalive`."""
 
-LASTING_ERRORS = PermissionDenied, DiskFull, TooLarge, NoSuchSpace
-"""These end a run, because the following operations would fail too. Others count as failures."""
+LASTING_ERRORS = PermissionDenied, DiskFull, NoSuchSpace
+"""These end a run, because the following operations would fail too. Others count as failures.
+
+So does `DiskFull` with the code `SHARE_EXCEEDED`, which only throttles the user for a moment.
+"""
 
 Call = Callable[[bytes], Awaitable[object]]
 
@@ -56,12 +59,12 @@ async def _run_plan(plan: Plan, target: Target, hooks: Hooks) -> Measurement:
         ]
         calls = [await _operation(plan, clerk, stack) for clerk in clerks]
         # Warm up each connection twice, because `mixed` alternates between two operations.
-        await _all_of([call(keys[0]) for call in calls for _ in range(2)])
+        await all_of(call(keys[0]) for call in calls for _ in range(2))
         watches = WatchRounds(plan, clerks, recorder)
         if plan.op in WATCH_OPS:
             await watches.warm_up()
         watch_idly = partial(_watch_idly, plan.prefix)
-        await _all_of(list(map(watch_idly, cycle(clerks), range(plan.idle_watches))))
+        await all_of(map(watch_idly, cycle(clerks), range(plan.idle_watches)))
         work = watches.run() if plan.op in WATCH_OPS else run_clients(plan, calls, keys, recorder)
         return await measure(plan, recorder, work, hooks)
 
@@ -72,7 +75,7 @@ async def run_clients(
     """Run the plan's clients to the end. `calls` has the operation of each connection."""
     remaining = _until_deadline(recorder, islice(cycle(keys), plan.total or None))
     clients = islice(cycle(calls), plan.clients)
-    await _all_of([_client(call, remaining, recorder) for call in clients])
+    await all_of(_client(call, remaining, recorder) for call in clients)
 
 
 async def measure(
@@ -97,13 +100,6 @@ async def measure(
     )
 
 
-async def _all_of(awaitables: Sequence[Awaitable[object]]) -> None:
-    """Raise the first error only once all have ended, or a write could outlast the clean-up."""
-    for outcome in await asyncio.gather(*awaitables, return_exceptions=True):
-        if isinstance(outcome, BaseException):
-            raise outcome
-
-
 async def _watch_idly(prefix: bytes, clerk: AsyncClerk, number: int) -> None:
     """Open a watch that lasts as long as the clerk, and wait until the server has it."""
     watch = clerk.watch(b"%sidle/%d/%d/" % (prefix, os.getpid(), number), after=clerk.revision - 1)
@@ -121,6 +117,7 @@ async def _operation(plan: Plan, clerk: AsyncClerk, stack: AsyncExitStack) -> Ca
     }
     if plan.op == "keepalive":
         return await _renewals(clerk, stack)
+    # `mixed` alternates, and so does the warm-up of a load of watches.
     alternating = cycle((calls["put"], calls["get"]))
     return calls.get(plan.op) or (lambda key: next(alternating)(key))
 

@@ -17,14 +17,14 @@ KEPT_PREFIX = PREFIX + b"kept/"
 """The prefix of the runs that leave their keys for a later one."""
 
 ROUND_PUTS_MAX, ROUND_EVENTS = 16, 10_000
-"""Limits on each batch of puts in the watch benchmark.
+"""Limits on each round of puts in the watch benchmark.
 
-A batch has up to ROUND_PUTS_MAX puts, and fewer if the watchers would otherwise receive more than
+A round has up to ROUND_PUTS_MAX puts, and fewer if the watchers would otherwise receive more than
 ROUND_EVENTS events in total.
 """
 
 ROUND_PREFIXES = 100
-"""With `--op prefixes`, each batch has one put for each of this many clients."""
+"""With `--op prefixes`, each round has one put for each of this many clients."""
 
 
 class Load(NamedTuple):
@@ -81,7 +81,7 @@ class Plan(NamedTuple):
     consistency: Consistency
     timeout_s: float
     idle_watches: int
-    round_puts: int  # the puts in each batch of a load of watches
+    round_puts: int  # the puts in each round of a load of watches
     prefix: bytes
 
     def shuffled_keys(self) -> list[bytes]:

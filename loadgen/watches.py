@@ -12,6 +12,7 @@ from struct import Struct
 from ..client import AsyncClerk, KvorumError
 from .measurements import Recorder
 from .plan import Plan
+from .tasks import all_of
 
 WATCHED = b"watched/"
 """The prefix that clients watch, after that of the run."""
@@ -58,7 +59,7 @@ class WatchRounds:
     async def _round(self, puts: int) -> None:
         self._missing = puts * (self._plan.clients if self._is_shared else 1)
         self._all_delivered.clear()
-        await asyncio.gather(*map(self._put, range(puts)))
+        await all_of(map(self._put, range(puts)))
         if self._error is None:
             await self._all_delivered.wait()
         if self._error is not None:

@@ -28,6 +28,9 @@ from .selection import cluster_options
 RUN_S = 10.0
 CONNS_MAX = 100
 
+KEYS, DATA_BYTES = 100_000, 100_000_000
+"""The default number of keys, and a limit on it: a run of gets first writes all of them."""
+
 BUSY_SHARE = 0.9
 """A process of the generator that uses this much of a core may be what limits the throughput."""
 
@@ -63,8 +66,8 @@ def load_options(command: Callable[..., None]) -> Callable[..., None]:
             metavar="OPERATION",
             default="put",
             show_default=True,
-            help="put, get, mixed (both in turn), txn (a conditional put), append, keepalive, or"
-            " watch (the delivery of one event to one client).",
+            help="put, get, mixed (both in turn), txn (a conditional put), append, keepalive,"
+            " watch (one event for one client) or prefixes (the same, with a prefix for each).",
         ),
         _number("--clients", 64, "Concurrent operations."),
         _number("--conns", None, f"Connections. Default: one for each client, up to {CONNS_MAX}."),
@@ -72,7 +75,7 @@ def load_options(command: Callable[..., None]) -> Callable[..., None]:
         click.option("--seconds", type=Duration(), help=f"How long to run. Default: {RUN_S:g}."),
         _number("--total", None, "Run this many operations instead."),
         _number("--value-bytes", 256, "The size of each value.", least=0),
-        _number("--keys", 100_000, "Distinct keys."),
+        _number("--keys", None, f"Distinct keys. Default: {KEYS:,}, or as many as hold 100 MB."),
         click.option(
             "--consistency",
             type=click.Choice(get_args(Consistency)),
@@ -103,8 +106,10 @@ def _take_load(options: dict[str, Any]) -> Load:
     duration, total = options.pop("seconds"), options.pop("total") or 0
     if total and duration is not None:
         raise ConfigError("pass either --seconds or --total, not both")
-    names = "op", "clients", "processes", "value_bytes", "keys", "consistency", "idle_watches"
+    names = "op", "clients", "processes", "value_bytes", "consistency", "idle_watches"
+    fitting_keys = max(1, DATA_BYTES // max(1, options["value_bytes"]))
     load = Load(
+        keys=options.pop("keys") or min(KEYS, fitting_keys),
         conns=options.pop("conns") or min(options["clients"], CONNS_MAX),
         total=total,
         seconds=0.0 if total else seconds("--seconds", RUN_S if duration is None else duration),
@@ -179,7 +184,7 @@ def bench(selector: Selector, connection: ConnectionOptions, load: Load, *, anno
 
 
 def _check_access(clerk: Clerk, load: Load) -> None:
-    """Fail before anything is written if the keys could not be found again for their removal."""
+    """Check that the cluster answers, and that the user can read the prefix to clean it up."""
     try:
         clerk.exists(load.prefix)
     except Unavailable as error:

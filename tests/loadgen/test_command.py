@@ -204,9 +204,19 @@ def test_a_refusal_ends_the_run_at_once():
         assert "password" in refusal("--user", "ann:wrong")
         for options in ["--processes", "2"], ["--op", "get"], ["--op", "watch"]:
             assert "permission denied" in refusal("--user", "reader:secret", *options)
-        # This refusal comes only after the warm-up, as when the store becomes full.
-        growing = "--op", "append", "--keys", "2", "--value-bytes", "100000", "--clients", "2"
-        assert "too large" in refusal("--user", "ann:secret", *growing, "--processes", "2")
+
+        words = command(cluster, "--seconds", "600", "--user", "ann:secret", "--processes", "2")
+        with subprocess.Popen(words, stderr=subprocess.PIPE, text=True) as process:
+            until(lambda: operator.count() > 100)
+            operator.admin.revoke_role("ann", "write")
+            _, errors = process.communicate(timeout=120)
+        assert process.returncode == 1
+        assert "permission denied" in errors
+        assert "keys may be left, so run `clerk del --prefix _bench/" in errors
+
+
+def test_large_values_get_fewer_keys(load):
+    assert load("--value-bytes", "1000000", "--total", "1", "--clients", "1")["keys"] == 100
 
 
 @pytest.mark.slow
