@@ -1,8 +1,8 @@
 """Builds the page's slow-motion replays of an election or a write.
 
 A replay shows what a node or a message reported, or what Raft implies from it. Everything else is
-unknown. It never takes a node's state from another node or from the present, and never computes
-the effect of a message.
+unknown. For example, a heartbeat implies that its sender was the leader of its term. A replay never
+assumes that two nodes had the same state, and never computes the effect of a message.
 
 - evidence.py keeps what the nodes and the supervisor have reported.
 - steps.py selects the messages that belong to one election or write, and groups them into steps.

@@ -23,7 +23,7 @@ ELECTION_RECORDS_MAX, OTHER_RECORDS_MAX = 4_096, 8_192
 """How many records of a node are kept. Replication traffic does not evict those of elections."""
 
 PERIODS_MAX = 200
-"""How many of a node's runs, process states and times of silence are kept."""
+"""How many of a node's traced periods, process states and times of silence are kept."""
 
 TRANSIT_MAX_US = 300_000
 """The sender's and the receiver's records of one message are at most this far apart."""
@@ -130,8 +130,8 @@ class Recording:
         self._elections = deque[Record](maxlen=ELECTION_RECORDS_MAX)
         self._others = deque[Record](maxlen=OTHER_RECORDS_MAX)
         self._latest_at = 0
-        self._run: Period | None = None  # the latest of `_runs`
-        self._runs = _Periods()
+        self._traced: Period | None = None  # the latest of `_traced_periods`
+        self._traced_periods = _Periods()
         self._process_states = _Periods()
         self._silences = _Periods()
 
@@ -151,10 +151,10 @@ class Recording:
             records = self._elections if RPCS[tag].is_election else self._others
             records.append(Record(at, node, kind, state, node_of(peer), tag, tuple(values)))
         since = view.traced_from_us + offset
-        if self._run and since <= self._run.until:
-            since = self._run.since
-        self._run = Period(since, max(view.traced_until_us + offset, self._latest_at))
-        self._runs.add(self._run)
+        if self._traced and since <= self._traced.until:
+            since = self._traced.since
+        self._traced = Period(since, max(view.traced_until_us + offset, self._latest_at))
+        self._traced_periods.add(self._traced)
 
     def on_process(self, failure: str | None, since: int, now: int) -> None:
         """Add the supervisor's report of the process. `failure` is None while it runs normally."""
@@ -168,15 +168,15 @@ class Recording:
         """Return all records, oldest first."""
         return sorted((*self._elections, *self._others), key=_AT)
 
-    def run_at(self, time: int) -> Period | None:
+    def traced_period_at(self, time: int) -> Period | None:
         """Return the period around `time` in which no vote or role change is missing, if any."""
-        run = self._runs.at(time)
-        if run and len(self._elections) == ELECTION_RECORDS_MAX:
-            run = run._replace(since=max(run.since, self._elections[0].at))
-        return run if run and run.since <= time else None
+        period = self._traced_periods.at(time)
+        if period and len(self._elections) == ELECTION_RECORDS_MAX:
+            period = period._replace(since=max(period.since, self._elections[0].at))
+        return period if period and period.since <= time else None
 
     def failure_at(self, time: int) -> Period | None:
-        """Return what the supervisor says was wrong with the node, or else the gateway."""
+        """Return the failure that the supervisor reported, or else the gateway's lost contact."""
         process = self._process_states.at(time)
         return process if process and process.failure else self._silences.at(time)
 
@@ -211,8 +211,8 @@ class Evidence:
         have, because appends are recorded only while a page is open, and then only a sample.
         """
         recording = self._recordings.get(node)
-        run = recording.run_at(end or start) if recording else None
-        return run is not None and run.since <= start
+        period = recording.traced_period_at(end or start) if recording else None
+        return period is not None and period.since <= start
 
     def message(self, record: Record) -> Message:
         """Find the other end's record of a message."""

@@ -12,7 +12,7 @@ from .evidence import UNREACHABLE, Evidence, Message, Record
 from .steps import Kind, Step
 
 FRESH_US = 200_000
-"""A log that was reported this long before a replay's first step is still shown."""
+"""A log is still shown if it was reported this long before or after a replay's steps."""
 
 UNKNOWN = "unknown"
 
@@ -90,6 +90,7 @@ class _Replay:
             # An acknowledgement proves that the log is no longer the reported one.
             is_log_outdated = unreported.record.rpc.name == "AppendEntries"
             state = _only(state, () if is_log_outdated else ("log",)) | self._implied_by(unreported)
+            # The message shows that its sender was running only in its own step.
             is_running = unreported in self._steps[number].messages
 
         if not is_running:
@@ -123,8 +124,8 @@ class _Replay:
         replies = (message for message in so_far if message.record.rpc.is_reply)
         sent = [each.sent.at for each in replies if each.sent and each.source == node]
         received = [each.received.at for each in coming if each.received and each.target == node]
-        earliest = max([self._steps[number].at, *sent])
-        return min([earliest, *received])
+        not_before = max([self._steps[number].at, *sent])
+        return min([not_before, *received])
 
     def _last_unreported(self, node: int, number: int) -> Message | None:
         """Return the node's last message so far that only the receiver has reported."""
@@ -142,7 +143,8 @@ class _Replay:
         """Return what a message proves about its sender at the time of sending."""
         record = message.record
         state: State = {"term": record.fields["term"]}
-        if not record.rpc.is_reply:  # a candidate's requests are always from its own records
+        # Campaigns are built from the candidate's own records, so this request is a leader's.
+        if not record.rpc.is_reply:
             return state | {"role": "leader", "voted_for": self.name(message.source)}
         if record.rpc.name == "AppendEntries":
             return state | {"role": "follower", "leader": self.name(message.target)}

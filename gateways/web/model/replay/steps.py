@@ -22,7 +22,7 @@ LATEST_US = 5_000_000
 """How far back the latest write can be."""
 
 POLLED_US = 200_000
-"""Every node that responds has reported what happened this long ago."""
+"""Records that are older than this have been polled from every node that responds."""
 
 _AT = attrgetter("at")
 
@@ -99,7 +99,7 @@ def write_steps(evidence: Evidence, now: int) -> list[Step]:
         steps = _replication(evidence, append, start, end)
         if steps[-1].kind is Kind.COMMITTED:
             return steps
-    heartbeat = next((each for each in newest_first if _is_in_round(each, SENT)), None)
+    heartbeat = next((each for each in newest_first if _is_broadcast_heartbeat(each, SENT)), None)
     return [_heartbeat_round(evidence, heartbeat)] if heartbeat else []
 
 
@@ -125,9 +125,10 @@ def _prelude(
     received = [
         record
         for record in evidence.between(victory.node, start, end)
-        if _is_in_round(record, RECEIVED) and record.fields["term"] == term
+        if _is_broadcast_heartbeat(record, RECEIVED) and record.fields["term"] == term
     ]
-    # A killed leader's last heartbeats were never polled. An earlier one comes with its log.
+    # Prefer a heartbeat that the leader has reported too, because its record has the leader's log.
+    # The receiver's record alone counts only if the leader's records of that time are missing.
     heartbeat = next((each for each in reversed(received) if evidence.message(each).sent), None)
     if received and not (heartbeat or evidence.is_traced(leader, received[-1].at)):
         heartbeat = received[-1]
@@ -144,7 +145,7 @@ def _prelude(
     return steps
 
 
-def _is_in_round(record: Record, kind: int) -> bool:
+def _is_broadcast_heartbeat(record: Record, kind: int) -> bool:
     """Return whether this is a heartbeat to all followers, and not a notice of a commit to one."""
     return record.is_request(kind, "Heartbeat") and record.fields["round"] > 0
 
@@ -155,7 +156,9 @@ def _heartbeat_round(evidence: Evidence, heartbeat: Record) -> Step:
     messages = {}
     nearby = evidence.of_all_nodes(heartbeat.at - TRANSIT_MAX_US, heartbeat.at + TRANSIT_MAX_US)
     for record in nearby:
-        is_heartbeat = _is_in_round(record, SENT) or _is_in_round(record, RECEIVED)
+        is_heartbeat = _is_broadcast_heartbeat(record, SENT) or _is_broadcast_heartbeat(
+            record, RECEIVED
+        )
         if is_heartbeat and (record.fields["term"], record.fields["round"]) == (term, number):
             message = evidence.message(record)
             messages[message.target] = message
@@ -178,7 +181,7 @@ def _campaigns(evidence: Evidence, start: int, end: int) -> list[Campaign]:
         last = records[-1]
         node, term = last.node, last.state.term
         if _starts_campaign(kind, last, current.get(node)):
-            # Only a RequestVote carries the new term.
+            # A node has incremented its term only by the time it sends RequestVote.
             current[node] = Campaign(node, term if kind is Kind.REQUEST_VOTE else term + 1, [])
             campaigns.append(current[node])
             if kind is not Kind.TRANSFER and not last.fields.get("leadershipTransfer"):

@@ -1,8 +1,8 @@
 /* Computes the scene at a position in a replay. Position 3.5 is the middle of the fourth step. A
-   step's messages leave at its start and arrive before the next step starts.
+   step's messages arrive before the next step starts, and a step of replies starts a little early.
 
-   Each step comes with the nodes' states, from gateways/web/model/replay. This module only draws
-   them, and shows a value that is missing as unknown. */
+   Each step comes with the nodes' states, from gateways/web/model/replay. A value that is missing
+   is shown as unknown. This module adds only the count of votes, and a timer that runs out. */
 
 import { cellCount } from "../model/cells.js";
 
@@ -113,7 +113,7 @@ function votesOf(node, steps, position) {
   return ["granted", ...others];
 }
 
-/** The cell size at which one message's entries take at most nine cells. */
+/** The cell size at which one message's entries take at most ten cells. */
 function cellSize(steps) {
   const counts = steps.flatMap((step) => step.messages.map((item) => item.fields.entries ?? 1));
   return 10 ** Math.floor(Math.log10(Math.max(1, ...counts)));
