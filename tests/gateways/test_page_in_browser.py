@@ -104,6 +104,22 @@ def test_the_leader_can_be_killed_and_restarted(cluster):
 
 
 @pytest.mark.exhaustive
+def test_pausing_the_leader_on_its_own_page_replays_the_election_on_another(cluster):
+    leader = cli_status(cluster)["leader"]
+    page = cluster.open(leader)
+    expect(page.locator("#status")).to_contain_text("Healthy.")
+
+    node_row(page, leader).get_by_role("button", name=f"Pause {leader}").click()
+
+    page.locator(".step-name", has_text="Leader fails").click()
+    expect(page.locator("#status")).to_contain_text(f"Slow motion. {leader} was paused.")
+    cluster.run("fault", "resume", leader)
+    page.keyboard.press("Escape")
+    expect(page.locator("#status")).to_contain_text("Healthy.")
+    page.close()
+
+
+@pytest.mark.exhaustive
 def test_an_election_can_be_replayed_with_the_keyboard(cluster):
     page = cluster.open()
     expect(page.locator(".events .link").first).to_be_visible()

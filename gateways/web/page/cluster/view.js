@@ -28,6 +28,9 @@ const REPLAY_FRAGMENT = "#replay"; // URL fragment that replays the current elec
 const FRESH_MS = 10_000;
 const POLLED_MS = 600; // by then, the nodes and the supervisor have reported on an election
 const GAP_MS = 3000; // after a gap this long between frames, reload the history
+const OWN_FAULT_MS = 1000; // a node that has paused itself may never respond
+
+const wait = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 export class ClusterView {
   #live = new LiveScene();
@@ -249,7 +252,8 @@ export class ClusterView {
     const isServingNode = name === frame.node && ["kill", "pause"].includes(action);
     const next = frame.nodes.find((node) => node.state === "up" && node.web && node.name !== name);
     try {
-      await postAction(name, action);
+      const done = postAction(name, action);
+      await (isServingNode ? Promise.race([done, wait(OWN_FAULT_MS)]) : done);
     } catch (error) {
       if (!isServingNode) return this.#showError(error.message); // our node may die before it responds
     }
