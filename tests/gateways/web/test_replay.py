@@ -398,7 +398,9 @@ def test_a_watched_failover_shows_every_state(world, earlier_entries):
 
 
 def test_the_page_of_another_node_replays_the_kill_without_the_dead_leaders_log(world):
-    world.is_watched_elsewhere = True
+    world.open_page()
+    world.run(300)
+    world.is_open, world.is_watched_elsewhere = False, True  # what this gateway saw is now too old
     old = f"node{kill_leader(world).server_id}"
 
     replay = last_replay(world)

@@ -129,7 +129,8 @@ def _prelude(
     ]
     # Prefer a heartbeat that the leader has reported too, because its record has the leader's log.
     # The receiver's record alone counts only if the leader's records of that time are missing.
-    heartbeat = next((each for each in reversed(received) if evidence.message(each).sent), None)
+    recent = (each for each in reversed(received) if each.at > received[-1].at - 2 * POLLED_US)
+    heartbeat = next((each for each in recent if evidence.message(each).sent), None)
     if received and not (heartbeat or evidence.is_traced(leader, received[-1].at)):
         heartbeat = received[-1]
     steps = [_heartbeat_round(evidence, heartbeat)] if heartbeat else []

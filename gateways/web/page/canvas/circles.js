@@ -26,7 +26,11 @@ export class Circles {
 function drawCircle(context, [x, y], radius, row, shown) {
   const colours = palette();
   if (DOWN_STATES.includes(row.state)) return drawDown(context, x, y, radius, row.state);
-  if (row.role === null) return ring(context, x, y, radius - 1.5, colours.rule, 3);
+  if (row.role === null) {
+    ring(context, x, y, radius - 1.5, colours.rule, 3);
+    if (row.state === "paused") drawBars(context, x, y, radius, colours.tertiary);
+    return;
+  }
   const colour = colours.term(row.term);
   if (["candidate", "pre-candidate"].includes(row.role)) {
     drawCandidate(context, x, y, radius, row.role === "candidate", colour);

@@ -129,12 +129,13 @@ export function caption(steps, number) {
   return [...failure, steps[number]].map((step) => STEPS[step.kind].caption(step)).join("; ");
 }
 
-/** How long the cluster took to replace a failed leader, or "" for any other replay. */
+/** How long the election took from its first step, or "" for the replay of a write. */
 export function outcome(steps) {
-  const failure = steps.find((step) => step.kind === "failure");
+  const start = steps.find((step) => ["timeout", "transfer"].includes(step.kind));
   const elected = steps.find((step) => step.kind === "elected");
-  if (!failure) return "";
-  return `${elected.node} was elected ${milliseconds(elected.at - failure.at)} after the failure.`;
+  if (!start) return "";
+  const took = milliseconds(elected.at - start.at);
+  return `${elected.node} was elected ${took} after step ${steps.indexOf(start) + 1}.`;
 }
 
 const isRefusal = ({ messages }) =>
