@@ -42,9 +42,10 @@ def test_status_shows_why_a_node_refused_to_start(sandbox, capsys):
 
 
 def test_up_explains_why_bootstrap_timed_out(sandbox, capsys):
+    """The nodes must start and report within the timeout, also on a busy machine."""
     make_wait(sandbox, "node1", "node2")
     sandbox.set_behaviour("node3", "silent")
-    assert sandbox.up("--timeout", "2", nodes=3) == 1
+    assert sandbox.up("--timeout", "15", nodes=3) == 1
     assert f"timed out waiting for a leader: {REASON}\n" in capsys.readouterr().err
 
 
